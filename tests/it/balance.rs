@@ -41,7 +41,7 @@ fn work_until(client: &mut Client, line: impl Fn(u32) -> String, is_so: impl Fn(
     assert!(poll::until(Instant::now() + PATIENCE, work));
 }
 
-fn resettled(cluster: &Cluster) -> u64 {
+fn relocated(cluster: &Cluster) -> u64 {
     let status = succeeded(&run(&["status", "--json", "--target", &cluster.address(1).to_string()]));
     status["metrics"]["ringraft_resettled_total"].as_u64().expect("a metric")
 }
@@ -116,7 +116,7 @@ fn connections_follow_their_keys_to_the_new_shard_and_keep_their_state() {
     let (client, target) = (&mut connect(cluster.address(1)), cluster.address(1).to_string());
     let id = lines(client, "SELECT 3; CLIENT SETNAME mine; SET d 7; CLIENT ID");
     regroup(&cluster, "split 1");
-    work_until(client, |_| "GET d; GET d".to_owned(), || resettled(&cluster) == 1);
+    work_until(client, |_| "GET d; GET d".to_owned(), || relocated(&cluster) == 1);
     let kept = ["CLIENT ID", "CLIENT GETNAME", "GET d"].map(|line| lines(client, line));
     assert_eq!(kept, [id, Value::Bulk("mine".into()), Value::Bulk("7".into())]);
     // The one key of this load is on one shard, and its four connections begin on both.
@@ -138,6 +138,6 @@ fn connections_follow_their_keys_to_the_new_shard_and_keep_their_state() {
         &target,
     ];
     let has_moved =
-        || succeeded(&run(&load))["groups"] == serde_json::json!([2, 2]) && resettled(&cluster) >= 3;
+        || succeeded(&run(&load))["groups"] == serde_json::json!([2, 2]) && relocated(&cluster) >= 3;
     assert!(poll::until(Instant::now() + PATIENCE, has_moved));
 }

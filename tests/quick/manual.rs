@@ -78,7 +78,7 @@ fn the_reference_has_all_settings() {
 
 /// A row for each fixed error reply that a shard makes itself.
 fn error_replies() -> String {
-    let source = read(&root().join("engine/server/src/clients/errors.rs")).replace("\\\n", "");
+    let source = read(&root().join("engine/server/src/clients/connection/errors.rs")).replace("\\\n", "");
     let row = |item: &str| {
         let (meaning, rest) = item.strip_prefix("/// ")?.split_once('\n')?;
         let text = rest.split_once("const ")?.1.split_once("b\"")?.1.strip_suffix("\\r\\n\";")?;

@@ -1,6 +1,6 @@
 //! The number of subscribers of each channel and pattern, on all nodes. A script needs it at once, as the reply to its PUBLISH.
 //!
-//! The clients of a node keep it (`clients/subscriptions.rs`), and the groups that the node leads read it. No message depends on it.
+//! The clients of a node keep it (`clients/messaging/subscriptions.rs`), and the groups that the node leads read it. No message depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

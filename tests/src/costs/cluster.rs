@@ -317,7 +317,7 @@ impl Cluster {
                 self.ends[end(socket)].reading = Reading::Into(buffer, from)
             }
             Action::Pause { socket } => self.ends[end(socket)].reading = Reading::Not,
-            Action::Resettle { .. } => unreachable!("each node has one shard"),
+            Action::Relocate { .. } => unreachable!("each node has one shard"),
             Action::Close { socket: closed } => {
                 self.ends[end(closed)] = End::default();
                 if let Some(other) = self.ends[end(closed) ^ 1].node {

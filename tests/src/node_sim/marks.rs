@@ -135,7 +135,7 @@ pub const MARKS: &[(&str, Reached)] = &[
         "balance.undone",
         Elsewhere("needs a load that outlasts the trial: a_split_that_lowers_the_rate_is_undone_once"),
     ),
-    ("resettling.left", Reached::ByMovingSeeds),
+    ("relocation.left", Reached::ByMovingSeeds),
     ("shards.of_peer", Reached::ByMovingSeeds),
     ("guest.begins", Reached::ByPlacedSeeds),
     ("guest.ends", Reached::ByPlacedSeeds),

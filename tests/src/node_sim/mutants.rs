@@ -229,7 +229,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("balance.needs_no_room", "a busy group splits though no other core has room"),
     ("balance.forgets", "a split that was undone is made again"),
     ("balance.merges_at_once", "a pause of the load undoes a split"),
-    ("resettling.leaves_replies", "a connection goes to another shard without its last replies"),
+    ("relocation.leaves_replies", "a connection goes to another shard without its last replies"),
     ("shards.not_told", "a node does not tell group 0 of its new number of shards"),
     (
         "shards.address_waits",
@@ -402,7 +402,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("balance.needs_no_room", balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load),
     ("balance.merges_at_once", balancing_scripts::a_group_splits_where_that_pays_and_merges_after_its_load),
     ("balance.forgets", balancing_scripts::a_split_that_lowers_the_rate_is_undone_once),
-    ("resettling.leaves_replies", balancing_scripts::a_connection_follows_its_keys_to_another_shard),
+    ("relocation.leaves_replies", balancing_scripts::a_connection_follows_its_keys_to_another_shard),
     ("shards.not_told", balancing_scripts::keys_outlast_changes_of_shards),
     ("shards.address_waits", balancing_scripts::a_node_changes_its_shards_and_its_address_at_once),
     ("shards.uncommitted_dropped", balancing_scripts::keys_outlast_changes_of_shards),

@@ -55,8 +55,8 @@ impl World {
                     self.post(connection, 1 - side, Packet::Fin);
                 }
             }
-            Action::Resettle { socket, shard: to, state } => {
-                self.resettle(machine, [shard, to], socket, state)
+            Action::Relocate { socket, shard: to, state } => {
+                self.relocate(machine, [shard, to], socket, state)
             }
             Action::Close { socket } => {
                 if let Some((connection, side)) = slot.find(socket) {
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Gives a client's connection to another shard, with the inputs that the first has not had.
-    fn resettle(
+    fn relocate(
         &mut self,
         machine: usize,
         [from, to]: [u16; 2],
@@ -91,7 +91,7 @@ impl World {
             Input::Ended { orderly, .. } => Some(Input::Ended { socket, orderly }),
             _ => None,
         });
-        std::iter::once(Input::ClientResettled { socket, state })
+        std::iter::once(Input::ClientRelocated { socket, state })
             .chain(renamed)
             .for_each(|input| self.give(machine, to, input, 20));
     }
@@ -350,7 +350,7 @@ impl World {
 fn socket_of(input: &Input) -> SocketId {
     match input {
         Input::ClientAccepted { socket, .. }
-        | Input::ClientResettled { socket, .. }
+        | Input::ClientRelocated { socket, .. }
         | Input::PeerAccepted { socket }
         | Input::Connected { socket }
         | Input::NotConnected { socket, .. }

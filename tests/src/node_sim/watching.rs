@@ -92,6 +92,7 @@ impl World {
         let Process::Up(node) = &mut here.process else { return };
         if self.counts.visits.is_multiple_of(QUEUES_EVERY) {
             check_queues(&node.bounds(shard));
+            node.check(shard);
         }
         if let Some(log) = node.log(shard) {
             let stats = log.stats();

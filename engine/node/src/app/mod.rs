@@ -226,7 +226,7 @@ pub enum Matter<'m, 'c> {
         /// Their bytes.
         commands: &'m mut dyn Iterator<Item = &'c [u8]>,
         /// Some come from the clients of other nodes, which the [events](App::take_events) of this replica do not reach.
-        are_passed_on: bool,
+        are_forwarded: bool,
         /// Their clients can take back a script that needs other groups.
         may_span: bool,
         /// The leader's group.

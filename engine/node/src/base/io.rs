@@ -37,7 +37,7 @@ pub enum Input {
         local_address: SocketAddr,
     },
     /// A client's connection has come from another shard. Its later bytes follow.
-    ClientResettled {
+    ClientRelocated {
         /// Its connection.
         socket: SocketId,
         /// What that shard's front knew of it.
@@ -154,12 +154,12 @@ pub enum Action {
         socket: SocketId,
     },
     /// Give a client's connection, on which no send is under way, to another shard. This one hears no more of it.
-    Resettle {
+    Relocate {
         /// The connection.
         socket: SocketId,
         /// That shard.
         shard: u16,
-        /// What its front gets in [`Input::ClientResettled`].
+        /// What its front gets in [`Input::ClientRelocated`].
         state: Box<dyn Any + Send>,
     },
     /// Close the connection, even with operations under way.

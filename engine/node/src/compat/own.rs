@@ -60,7 +60,7 @@ impl<A: App> StateMachine for A {
             unix_ms,
             Matter::Commands {
                 commands,
-                are_passed_on: false,
+                are_forwarded: false,
                 may_span: false,
                 group: raft::GroupId(0),
                 term: raft::Term(0),

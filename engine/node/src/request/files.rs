@@ -120,7 +120,7 @@ impl FilesRequest {
         put_u64(out, index.0);
     }
 
-    /// Reads a request of another node, whose answer [`FilesAnswer::pass_on`] reads.
+    /// Reads a request of another node, whose answer [`FilesAnswer::forward`] reads.
     pub(crate) fn read(fields: &mut Fields<'_>, reply_to: ReplyTo) -> Result<FilesRequest, Malformed> {
         let client = (fields.flag()?, (fields.u16()?, SocketId::from_bits(fields.u64()?)));
         let (ask, moment) = match fields.byte()? {
@@ -168,7 +168,7 @@ impl FilesAnswer<'_> {
     }
 
     /// Reads the answer of a holder, and gives it to `take`. `None`: it is malformed.
-    pub(crate) fn pass_on(answer: &[u8], take: impl FnOnce(FilesAnswer<'_>)) -> Option<()> {
+    pub(crate) fn forward(answer: &[u8], take: impl FnOnce(FilesAnswer<'_>)) -> Option<()> {
         let (kind, field) = answer.split_first()?;
         let (manifest, text) =
             ((*kind == 2).then(|| Manifest::decode(field)), || String::from_utf8_lossy(field));

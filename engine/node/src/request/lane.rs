@@ -1,9 +1,6 @@
 //! The lane of a request: the requests of one node that keep their order when one of them waits for a lock.
 
-use net::ranges::RangeVersion;
-use raft::GroupId;
-
-use super::{Kind, Offer, ReplyTo, encoded};
+use super::ReplyTo;
 
 /// A short name of a client's connection. Connections may share one. The default is that of all requests without a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,33 +33,5 @@ impl ReplyTo {
             true => Lane(name | Lane::MAY_SPAN),
             false => Lane(name),
         }
-    }
-}
-
-/// The answer to a request that [spans](super::Outcome::Spans) groups or is [outdated](super::Outcome::Outdated): the whole request.
-#[derive(Clone, Copy, Debug)]
-pub struct GivenBack<'a> {
-    /// Its group.
-    pub group: GroupId,
-    /// Its kind.
-    pub kind: Kind,
-    /// The version by which it was planned.
-    pub version: RangeVersion,
-    /// Its command or query.
-    pub bytes: &'a [u8],
-}
-
-impl<'a> GivenBack<'a> {
-    pub(crate) fn encode((head, body): Offer<'_>) -> Vec<u8> {
-        [&[head.kind as u8][..], &head.version.0.to_le_bytes(), &head.group.0.to_le_bytes(), &encoded(body)]
-            .concat()
-    }
-
-    /// Reads such an answer.
-    pub fn decode(answer: &'a [u8]) -> Option<GivenBack<'a>> {
-        let (&[kind, low, high, group @ ..], bytes) = answer.split_first_chunk::<7>()?;
-        let (group, version) =
-            (GroupId(u32::from_le_bytes(group)), RangeVersion(u16::from_le_bytes([low, high])));
-        Some(GivenBack { group, kind: Kind::from_wire(kind)?, version, bytes })
     }
 }

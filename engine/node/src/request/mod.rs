@@ -8,6 +8,7 @@ pub mod files;
 pub(crate) mod handover;
 pub(crate) mod lane;
 pub(crate) mod origin;
+mod retry;
 mod ticket;
 
 use std::time::Duration;
@@ -19,9 +20,11 @@ use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::{Call, CallKind, Topic};
-pub use lane::{GivenBack, Lane};
+pub use lane::Lane;
 pub use machine::call::{CallAnswer, Outcome};
 pub use origin::Trace;
+pub use retry::Retried;
+pub(crate) use retry::Retry;
 pub use ticket::{Form, Purpose, Ticket};
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
@@ -30,7 +33,7 @@ pub use ticket::{Form, Purpose, Ticket};
 pub enum ReplyTo {
     /// A front of this node.
     Client(Ticket),
-    /// Request `sequence` of another node's shard, which passed it on to this one.
+    /// Request `sequence` of another node's shard, which forwarded it to this one.
     Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace, is_speculative: bool },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
@@ -154,13 +157,13 @@ pub struct RequestHead {
     pub reply_to: ReplyTo,
     /// The request fails at this time if it has no answer yet.
     pub deadline: Time,
-    /// Another node has passed it on. It is answered or refused here, and never passed on again.
-    pub proxied: bool,
+    /// Another node has forwarded it. It is answered or refused here, and never forwarded again.
+    pub is_forwarded: bool,
     /// The version of the group's range by which it was planned.
     pub version: RangeVersion,
 }
 
-/// A request that was passed on to another node and will get no answer.
+/// A request that was forwarded to another node and will get no answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unanswered {
     /// Its number on the link.
@@ -169,7 +172,7 @@ pub(crate) struct Unanswered {
     pub(crate) silence: Silence,
 }
 
-/// Why a passed-on request gets no answer.
+/// Why a forwarded request gets no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Silence {
     /// Its link was lost before it was sent.
@@ -184,7 +187,7 @@ impl RequestHead {
     /// The head of a request of this node that holds for any range of its group.
     #[inline]
     pub fn new(group: GroupId, kind: Kind, reply_to: ReplyTo, deadline: Time) -> RequestHead {
-        RequestHead { group, kind, reply_to, deadline, proxied: false, version: RangeVersion::ANY }
+        RequestHead { group, kind, reply_to, deadline, is_forwarded: false, version: RangeVersion::ANY }
     }
 
     /// Whether it was planned before its group's range got the version `present`. A control request names no keys.
@@ -201,8 +204,8 @@ impl RequestHead {
         RequestHead::new(group, Kind::Write, ReplyTo::Nobody, deadline)
     }
 
-    /// The head of a request that a shard of another node has passed on.
-    pub(crate) fn proxied(call: Call, from: PeerShard, now: Time) -> RequestHead {
+    /// The head of a request that a shard of another node has forwarded.
+    pub(crate) fn forwarded(call: Call, from: PeerShard, now: Time) -> RequestHead {
         let kind = match call.kind {
             CallKind::Write => Kind::Write,
             CallKind::Read | CallKind::SpeculativeRead => Kind::Read,
@@ -220,7 +223,7 @@ impl RequestHead {
             kind,
             reply_to,
             deadline,
-            proxied: true,
+            is_forwarded: true,
             version: RangeVersion(call.version),
         }
     }

@@ -1,4 +1,4 @@
-//! The origin of an entry: the node that passed its request on, and the request's number there.
+//! The origin of an entry: the node that forwarded its request, and the request's number there.
 //!
 //! A *traced* request names the term in which it may be led, and its entry names its origin in an annex. So the origin learns the
 //! outcome from its own replica if the leader never answers: it meets the entry, or a later term without it.

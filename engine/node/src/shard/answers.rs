@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use snapshot::{Attempts, Lookups, NotYet};
 
 use crate::app::Ran;
-use crate::request::{GivenBack, Offer, Outcome, ReplyTo, Source};
+use crate::request::{Offer, Outcome, ReplyTo, Retry, Source};
 
 /// A scan of sorted files requests this many blocks at a time: 256 KiB. Most scans are short.
 pub(super) const WALK_BLOCKS: usize = 16;
@@ -45,11 +45,11 @@ struct Answer {
 }
 
 impl Answers {
-    /// Gives back a request that was planned for an earlier range of its group.
+    /// Has a request's origin retry it.
     #[cold]
-    pub(crate) fn give_back(&mut self, request: Offer<'_>) {
-        runtime::mark!("range.outdated");
-        self.push_bytes(request.0.reply_to, Outcome::Outdated, GivenBack::encode(request).into());
+    pub(crate) fn retry(&mut self, request: Offer<'_>, reason: Retry) {
+        let (outcome, bytes) = reason.answer(request);
+        self.push_bytes(request.0.reply_to, outcome, bytes.into());
     }
 
     pub(crate) fn new(lookups: Lookups) -> Answers {
@@ -206,12 +206,6 @@ impl Answers {
         if !matches!(to, ReplyTo::Nobody) {
             self.list.push(Answer { to, outcome, is_long: false, start: 0, end: 0 });
         }
-    }
-
-    /// Sends a request back to the node that passed it on.
-    pub(crate) fn send_back(&mut self, to: ReplyTo, bytes: &[u8]) {
-        let bytes = if to.origin().is_some() { &[] } else { bytes };
-        self.push(to, Outcome::NotLeader, |out| out.extend_from_slice(bytes));
     }
 
     /// Delivers all answers in the order in which they were added, and empties the list.

@@ -16,7 +16,7 @@ use super::front::Fronts;
 use super::groups::Machines;
 use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
-use super::resettling::{LOOK_INTERVAL, Leavers};
+use super::relocation::{LOOK_INTERVAL, Leavers};
 use super::settings::ShardSettings;
 use crate::base::clock::{now, wall_ms};
 use crate::base::error::StartError;
@@ -220,8 +220,8 @@ impl Driver {
             let now = now();
             if !self.leavers.is_empty() {
                 let Driver { leavers, sockets, inputs, shard, .. } = self;
-                leavers.advance(now, sockets, inputs, |to, settler| {
-                    shard.send_to_shard(to, ShardMessage::Resettled(Box::new(settler)))
+                leavers.advance(now, sockets, inputs, |to, relocated| {
+                    shard.send_to_shard(to, ShardMessage::Relocated(Box::new(relocated)))
                 });
             }
             let (count, bytes) = self.shard.room_for_calls();
@@ -312,7 +312,7 @@ impl Driver {
         let mut connections = Vec::new();
         mailbox.drain(MESSAGES_PER_TURN_MAX, |message| match message {
             ShardMessage::Connection(connection) => connections.push(connection),
-            ShardMessage::Resettled(settler) => settler.settle(ring, sockets, inputs),
+            ShardMessage::Relocated(relocated) => relocated.settle(ring, sockets, inputs),
             message => messages.push(message),
         });
         for connection in connections {
@@ -341,7 +341,7 @@ impl Driver {
                     inputs.extend(ring.bytes_taken(socket).map(|bytes| Input::Taken { socket, bytes }));
                 }
                 Action::Finish { socket } => sockets.finish(socket, inputs),
-                Action::Resettle { socket, shard, state } => {
+                Action::Relocate { socket, shard, state } => {
                     sockets.pause(socket);
                     leavers.add(now(), socket, shard, state);
                 }

@@ -135,6 +135,9 @@ pub trait Front {
         false
     }
 
+    /// Asserts what holds of its requests between turns, for the simulator's checks.
+    fn check(&self) {}
+
     /// Its bounded queues, each with name, size and limit, for the simulator's checks.
     fn bounds(&self) -> Vec<(&'static str, usize, usize)> {
         Vec::new()

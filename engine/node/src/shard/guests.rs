@@ -83,7 +83,7 @@ impl<D: Disk> Shard<D> {
             .iter()
             .find(|(client, of, _)| (*client, *of) == (request.client, group))
             .map(|(.., node)| *node);
-        let guest = groups.number_of(group).and_then(|number| groups[number].guest.as_ref());
+        let guest = groups.number_of(group).and_then(|number| groups[number].router.guest());
         let is_local =
             guest.is_none() || request.moment != Some(MomentStep::Pause) && store.keeps_files_for(&request);
         if known.is_none() && is_local {
@@ -127,13 +127,13 @@ impl<D: Disk> Shard<D> {
     /// Gives a client the answer of a holder.
     pub(super) fn handle_files(&mut self, number: u64, answer: &[u8]) {
         let Some(request) = self.remote_files.asked.remove(&number) else { return };
-        let pass_on = |answer: FilesAnswer<'_>| {
+        let forward = |answer: FilesAnswer<'_>| {
             if matches!(answer, FilesAnswer::NotKept(_)) {
                 self.remote_files.forget(&request);
             }
             request.answer(&mut self.turn, answer);
         };
-        if FilesAnswer::pass_on(answer, pass_on).is_none() {
+        if FilesAnswer::forward(answer, forward).is_none() {
             // No other node has the same file.
             if !matches!(request.ask, FilesAsk::Read { .. }) {
                 self.remote_files.forget(&request);

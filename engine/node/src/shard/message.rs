@@ -22,7 +22,7 @@ pub(crate) enum ShardMessage {
     /// A client's connection from the port that all shards share. The driver takes it.
     Connection(OwnedFd),
     /// A client's connection that another shard has served. The driver takes it.
-    Resettled(Box<super::resettling::Settler>),
+    Relocated(Box<super::relocation::Relocated>),
     /// A request from another shard for a group of this one.
     Request { head: RequestHead, bytes: Vec<u8> },
     /// The answer to a request of this shard's client, from the shard that owns the group.

@@ -33,8 +33,8 @@ pub(crate) mod opening;
 mod pacer;
 pub(crate) mod peers;
 mod receiving;
+mod relocation;
 mod remote_files;
-mod resettling;
 pub mod settings;
 mod stopping;
 pub(crate) mod store;
@@ -278,7 +278,7 @@ impl<D: Disk> Shard<D> {
             let Some(input) = store.handle_input(now, input, peers.local()) else { continue };
             match input {
                 Input::ClientAccepted { .. }
-                | Input::ClientResettled { .. }
+                | Input::ClientRelocated { .. }
                 | Input::ClientData { .. }
                 | Input::Taken { .. } => front.handle_input(input, &mut turn.actions),
                 Input::Sent { socket, .. } | Input::Ended { socket, .. } if front.has_socket(socket) => {
@@ -489,7 +489,7 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Members(new) => self.adopt_members(new),
             ShardMessage::Setup => self.adopt_setup(),
             ShardMessage::Shutdown => self.begin_stop(),
-            ShardMessage::Connection(_) | ShardMessage::Resettled(_) => {} // the driver takes these
+            ShardMessage::Connection(_) | ShardMessage::Relocated(_) => {} // the driver takes these
         }
         None
     }
@@ -597,7 +597,7 @@ impl<D: Disk> Shard<D> {
     /// Ends the requests and connections whose time is up.
     fn expire(&mut self) {
         self.groups.expire(&mut self.turn, self.log.is_full());
-        let overdue = self.peers.take_overdue(self.turn.now, |group| self.groups.patience(group));
+        let overdue = self.peers.take_overdue(self.turn.now, |group| self.groups.earliest_timeout(group));
         self.handle_unanswered(overdue);
         self.groups.expire_unstarted(&mut self.turn);
         self.front.tick(&mut self.turn.actions);
@@ -997,6 +997,11 @@ impl<D: Disk> Shard<D> {
         self.peers.bounds(&mut bounds);
         self.groups.bounds(&mut bounds);
         bounds
+    }
+
+    pub(crate) fn check(&self) {
+        self.groups.check(self.turn.node());
+        self.front.check();
     }
 
     pub(crate) fn leftovers(&self) -> inspection::Leftovers {

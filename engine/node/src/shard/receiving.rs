@@ -109,7 +109,7 @@ impl<D: Disk> Shard<D> {
         }
         let mut requests = SmallVec::<[_; 32]>::with_capacity(frame.calls().len());
         for (call, range) in frame.calls() {
-            let (head, bytes) = (RequestHead::proxied(call, peer, now), &tail[range]);
+            let (head, bytes) = (RequestHead::forwarded(call, peer, now), &tail[range]);
             match call.kind {
                 CallKind::Question(topic) => self.handle_question(peer.node, head.reply_to, topic, bytes),
                 _ if admission::must_wait(&self.turn, &head) => {

@@ -34,6 +34,11 @@ impl<D: Disk> Node<D> {
         self.running(shard).map_or_else(Vec::new, Shard::bounds)
     }
 
+    /// Asserts the invariants of `shard`, between two of its turns.
+    pub fn check(&self, shard: u16) {
+        self.running(shard).into_iter().for_each(Shard::check);
+    }
+
     /// What is somewhere in `shard` although nobody waits for anything: all of it must be zero then.
     pub fn leftovers(&self, shard: u16) -> Vec<(&'static str, usize)> {
         self.running(shard).map_or_else(Vec::new, Shard::leftovers)

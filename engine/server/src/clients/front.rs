@@ -12,8 +12,8 @@ use redis::{Broadcast, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::Clients;
-use super::broadcasts::Reach;
-use super::messages::{called_node, concerns};
+use super::messaging::broadcasts::Reach;
+use super::messaging::notices::called_node;
 use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
@@ -50,23 +50,6 @@ pub(super) enum Message {
 }
 
 impl Clients {
-    /// Gives a group's notices to the clients of this shard, and of each other one that they concern.
-    fn spread_notices(&mut self, host: &mut Host<'_>, group: GroupId, mut notices: Vec<Notice>) {
-        // Cluster clients subscribe at each master and expect an event once, so only the leader of its entry tells it.
-        let is_proxy = self.view.is_proxy();
-        notices.retain(|notice| {
-            is_proxy || !matches!(notice, Notice::Event(event) if !host.has_led(group, event.term))
-        });
-        self.on_notices(group, &notices);
-        notices.retain(|notice| is_proxy || !matches!(notice, Notice::Event(_)));
-        let notices: Arc<[Notice]> = notices.into();
-        for shard in host.other_shards() {
-            if notices.iter().any(|notice| concerns(notice, &self.directory, shard)) {
-                host.send(shard, Message::Notices(group, Arc::clone(&notices)));
-            }
-        }
-    }
-
     fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
         let (lines, count) = self.on_clients_ask(ask, reply_to, host.actions());
         let mut answer = Vec::new();
@@ -93,7 +76,7 @@ impl Front for Clients {
             Input::ClientAccepted { socket, address, local_address } => {
                 self.accept(now, socket, [address, local_address], actions)
             }
-            Input::ClientResettled { socket, state } => self.settle(socket, state, actions),
+            Input::ClientRelocated { socket, state } => self.settle(socket, state, actions),
             Input::ClientData { socket, data } => self.on_data(socket, data),
             Input::Taken { socket, bytes } => self.on_taken(now, socket, bytes),
             Input::Sent { socket, parts } => self.on_sent(socket, parts),
@@ -103,9 +86,8 @@ impl Front for Clients {
     }
 
     fn gather_input(&mut self) -> bool {
-        self.gathered = self.take_arrivals();
-        self.resettling.has_all_input = self.has_leavers();
-        !self.gathered.is_empty()
+        self.relocation.has_all_input = self.has_leavers();
+        self.gather_arrivals()
     }
 
     fn handle_message(&mut self, host: &mut Host<'_>, message: Box<dyn Any + Send>) {
@@ -114,7 +96,7 @@ impl Front for Clients {
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
-            Message::Subscribed => self.telling.has_news = true,
+            Message::Subscribed => self.messaging.note_subscriptions(),
         }
     }
 
@@ -134,20 +116,18 @@ impl Front for Clients {
     }
 
     fn handle_part(&mut self, host: &mut Host<'_>, number: u64, answer: &[u8]) {
-        self.relay.on_answer(number, answer);
-        self.telling.on_answer(number, answer);
-        self.on_broadcast_part(host, number, answer);
+        self.on_answer_of_front(host, number, answer);
     }
 
     fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
-        let arrivals = std::mem::take(&mut self.gathered);
+        let arrivals = self.parsing.take_gathered();
         let parsed = self.parse(&arrivals);
         {
             let (quoted, mut requests) = (parsed.quoted(), Requests::new());
             self.plan(self.connections.now, &parsed, &quoted, &mut requests);
             self.sampler.note(&requests);
             if self.has_groups {
-                if self.resettling.is_on {
+                if self.relocation.is_on {
                     self.note_leanings(&requests);
                 }
                 self.order_requests(&mut requests);
@@ -165,10 +145,13 @@ impl Front for Clients {
     }
 
     fn send_messages(&mut self, host: &mut Host<'_>) {
-        if std::mem::take(&mut self.telling.has_news) {
+        if self.messaging.take_news() {
             self.tell_changed_counts(host);
         }
-        if !self.connections.has_output() && self.clients_asks.is_empty() && self.broadcasts.is_empty() {
+        if !self.connections.has_output()
+            && self.clients_asks.is_empty()
+            && self.messaging.queued().is_empty()
+        {
             return;
         }
         for ask in self.connections.take_forwarded() {
@@ -186,10 +169,7 @@ impl Front for Clients {
                 }
             }
         }
-        self.broadcasts.extend(self.connections.for_nodes.drain(..).map(|what| (what, ReplyTo::Nobody)));
-        for (what, reply_to) in std::mem::take(&mut self.broadcasts) {
-            self.broadcast(host, &Arc::new(what), Reach::EVERYWHERE, reply_to);
-        }
+        self.send_broadcasts(host);
     }
 
     fn tick(&mut self, actions: &mut Vec<Action>) {
@@ -204,21 +184,13 @@ impl Front for Clients {
         self.review_transactions(host);
         self.follow_table(host);
         self.follow_quorums();
-        self.review_resettling(host);
+        self.review_relocation(host);
         if self.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
             self.directory
                 .shard(self.shard)
                 .add_traffic(self.sampler.review(self.view.is_proxy() && host.orders_pipelines()));
         }
-        self.probe(host, false);
-        self.review_counts(host);
-        let overdue = self.open_broadcasts.ranks.take_overdue(self.connections.now);
-        self.deliver(host, overdue);
-        self.event_order
-            .take_overdue(self.connections.now)
-            .iter()
-            .for_each(|event| self.publish_event(event));
-        self.open_broadcasts.confirm_setup(host, self.connections.now);
+        self.review_messages(host);
     }
 
     fn handle_events(&mut self, host: &mut Host<'_>, group: GroupId, events: Events) {
@@ -245,9 +217,7 @@ impl Front for Clients {
     }
 
     fn handle_retired(&mut self, host: &mut Host<'_>, group: GroupId) {
-        if !self.emptied.remove(&group) {
-            self.spread_notices(host, group, vec![Notice::Restored]);
-        }
+        self.on_retired(host, group);
     }
 
     fn handle_published(&mut self, host: &mut Host<'_>, message: &[u8]) {
@@ -259,7 +229,7 @@ impl Front for Clients {
     fn adopt_setup(&mut self, host: &mut Host<'_>) {
         self.put_in_force(&host.setup().clone(), host.actions());
         self.follow_table(host);
-        self.open_broadcasts.confirm_setup(host, self.connections.now);
+        self.confirm_setup(host);
     }
 
     fn handle_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
@@ -285,10 +255,9 @@ impl Front for Clients {
     }
 
     fn has_more(&self) -> bool {
-        !self.unblocked.is_empty()
-            || !self.broadcasts.is_empty()
+        self.parsing.has_more()
+            || self.messaging.has_more()
             || self.connections.has_output()
-            || self.telling.has_news
             || self.spanning.has_more
     }
 
@@ -311,6 +280,11 @@ impl Front for Clients {
     fn owes_answers(&self) -> bool {
         self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
             || self.spanning.is_coordinating()
+    }
+
+    fn check(&self) {
+        self.check_connections();
+        self.spanning.order.check();
     }
 
     fn bounds(&self) -> Vec<(&'static str, usize, usize)> {

@@ -1,8 +1,8 @@
 //! The clients' queues, as the simulator checks them.
 
 use super::Clients;
-use super::connection::{Connection, UNANSWERED_REQUESTS_MAX};
-use super::limits::SHARD_REQUESTS_MAX;
+use super::connection::limits::SHARD_REQUESTS_MAX;
+use super::connection::{Connection, UNANSWERED_REQUESTS_MAX, Usage};
 
 impl Clients {
     /// The name, the size and the limit of each bounded queue.
@@ -19,6 +19,25 @@ impl Clients {
             ),
             ("requests of all clients", self.usage.requests, SHARD_REQUESTS_MAX + UNANSWERED_REQUESTS_MAX),
         ])
+    }
+
+    /// Asserts what holds of the connections between turns.
+    pub(super) fn check_connections(&self) {
+        let mut usage = Usage::default();
+        for client in self.connections.iter() {
+            usage.replace(Usage::default(), client.counted);
+            assert!(client.resumes_at.is_none(), "unparsed input is kept");
+            assert!(
+                client.touched || client.is_scheduled || !client.can_parse(),
+                "a command that can run gets a turn"
+            );
+            assert!(
+                client.gathering.iter().all(|(reply, _)| *reply < client.replies.next()),
+                "a gathered reply has its place"
+            );
+        }
+        assert_eq!(usage, self.usage, "the shard's usage is the sum of its connections'");
+        assert_eq!(self.connections.iter().count() as u64, self.connections.count());
     }
 
     /// The counts that must be zero once no client waits for anything.

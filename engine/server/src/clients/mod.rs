@@ -1,55 +1,28 @@
 //! The clients of one shard: bytes in, requests out; answers in, replies out.
 //!
-//! `front.rs` is what the shard calls. `commands.rs` turns bytes into requests. `answering.rs` turns answers into replies, and
-//! [`Clients::send_replies`] sends them. Nothing here touches a socket of a client: the shard passes in the
-//! inputs and carries out the [`Action`]s.
+//! `front.rs` is what the shard calls. Nothing here touches a socket: the shard passes in the inputs and carries out the [`Action`]s.
+//!
+//! | folder | owns |
+//! |---|---|
+//! | `connection` | each connection with its input, replies and limits, and its way to another shard |
+//! | `requests` | the way from bytes to requests, and from answers to replies |
+//! | `cross_group` | the order of requests across groups, and the transactions that keep it |
+//! | `suspended` | commands that take several steps, such as BLPOP and MIGRATE |
+//! | `messaging` | subscriptions, invalidations and broadcasts |
+//! | `operators` | the commands that watch or pause other clients, and the statistics |
 
-mod accept;
-mod activity;
-mod admin;
-mod answering;
-mod blocking;
-mod broadcasts;
-mod caches;
-mod carried;
-mod closing;
-mod commands;
 mod connection;
-mod connections;
-mod errors;
-mod event_order;
+mod cross_group;
 mod front;
-mod ids;
-mod input;
 mod inspection;
-mod limits;
-mod messages;
-mod migrating;
-mod monitors;
-mod order;
-mod pausing;
-mod ranks;
-mod regrouping;
-mod relay;
-mod replies;
+mod messaging;
+mod operators;
 mod requests;
-mod resettling;
-mod sampling;
-mod sentinel;
-mod setup;
 mod shared;
-mod spanning;
-mod speculative;
-mod staging;
-mod subscriptions;
-mod syncing;
+mod suspended;
 #[cfg(test)]
 mod tests;
-mod timings;
-mod unauthenticated;
 mod view;
-mod wait;
-mod watches;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -59,22 +32,19 @@ use raft::Time;
 use redis::waiting::Home;
 use runtime::{Part, SocketId};
 
-use blocking::Blocking;
-use broadcasts::Broadcasts;
-use caches::Caches;
+use connection::limits::{InputLimits, ReplyLimits};
+use connection::table::Connections;
+use connection::unauthenticated::Unauthenticated;
 use connection::{Suspension, Usage};
-use connections::Connections;
-use event_order::EventOrder;
-use input::Arrival;
-use limits::{InputLimits, ReplyLimits};
-use migrating::Migrations;
-use monitors::Monitors;
-use pausing::Pause;
-use relay::Relay;
+use cross_group::Spanning;
+use messaging::Messaging;
+use messaging::caches::Caches;
+use operators::monitors::Monitors;
+use operators::pausing::Pause;
+use requests::parsing::Parsing;
 use shared::Shared;
-use spanning::Spanning;
-use subscriptions::Telling;
-use unauthenticated::Unauthenticated;
+use suspended::blocking::Blocking;
+use suspended::migrating::Migrations;
 use view::View;
 
 pub use front::protocol;
@@ -85,7 +55,7 @@ use node::metrics::Rates;
 use node::request::{Outcome, ReplyTo};
 use node::shard::front::StoreRequest;
 use node::shard::settings::ShardSettings;
-use redis::{Broadcast, Channels, ClientsAsk, ClusterView};
+use redis::{ClientsAsk, ClusterView};
 
 /// All clients of a shard.
 struct Clients {
@@ -104,43 +74,24 @@ struct Clients {
     reply_limits: ReplyLimits,
     /// The total of all connections, as of their last flush.
     usage: Usage,
-    /// The input that has arrived, and the part of it that this turn parses.
-    arrivals: Vec<Arrival>,
-    gathered: Vec<Arrival>,
-    /// The numbers of words and of commands in the last arrivals.
-    last_parsed: (usize, usize),
-    /// Connections whose buffered input waits until the shard has room for requests.
-    starved: Vec<usize>,
-    /// Connections whose buffered input is parsed in the next turn.
-    unblocked: Vec<usize>,
+    parsing: Parsing,
+    messaging: Messaging,
     /// The buffer in which one reply at a time is built.
     scratch: Vec<u8>,
     blocking: Blocking,
     /// There are several groups, or have been. Before that `spanning` is never used.
     has_groups: bool,
-    announced: sentinel::Announced,
     spanning: Spanning,
-    sampler: sampling::Sampler,
-    resettling: resettling::Resettling,
+    sampler: cross_group::sampling::Sampler,
+    relocation: connection::relocation::Relocation,
     caches: Caches,
-    /// The subscriptions.
-    channels: Channels<SocketId>,
-    event_order: EventOrder,
-    /// The groups whose last notice has come, until they are retired.
-    emptied: std::collections::BTreeSet<raft::GroupId>,
-    /// On shard 0: the groups that have lately lacked a quorum, each with the reviews that are left to send it scripts.
-    returning: std::collections::BTreeMap<raft::GroupId, u32>,
     migrations: Migrations,
-    syncing: Option<syncing::Syncing>,
+    syncing: Option<suspended::syncing::Syncing>,
     monitors: Monitors,
     pause: Pause,
     rates: Rates,
-    open_broadcasts: Broadcasts,
-    relay: Relay,
-    telling: Telling,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
-    broadcasts: Vec<(Broadcast, ReplyTo)>,
     clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
 }
 
@@ -156,7 +107,6 @@ impl Clients {
         );
         Clients {
             shard: settings.shard,
-            announced: sentinel::Announced::default(),
             has_groups: table.ranges.has_several() || table.version > 0,
             spanning: Spanning::new(settings, table.ranges.clone(), &shared),
             directory: Arc::clone(&settings.directory),
@@ -164,16 +114,13 @@ impl Clients {
             connections: Connections::new(settings, table, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),
-            parser_limits: limits::of_parser(settings.memory_bytes),
+            parser_limits: connection::limits::of_parser(settings.memory_bytes),
             entry_bytes_max: settings.entry_bytes_max,
             input_limits,
             reply_limits: ReplyLimits::new(settings.memory_bytes, settings.directory.placement.shards),
             usage: Usage::default(),
-            arrivals: Vec::new(),
-            gathered: Vec::new(),
-            last_parsed: (0, 0),
-            starved: Vec::new(),
-            unblocked: Vec::new(),
+            parsing: Parsing::default(),
+            messaging: Messaging::new(settings),
             scratch: Vec::new(),
             blocking: Blocking::new(Home {
                 node: settings.directory.node.0.into(),
@@ -181,23 +128,15 @@ impl Clients {
                 start: settings.seed,
             }),
             sampler: Default::default(),
-            resettling: Default::default(),
+            relocation: Default::default(),
             caches: Caches::default(),
-            channels: Channels::default(),
-            event_order: EventOrder::default(),
-            emptied: Default::default(),
-            returning: Default::default(),
             migrations: Migrations::default(),
             syncing: None,
             monitors: Monitors::default(),
             pause: Pause::default(),
             rates: Rates::default(),
-            open_broadcasts: Broadcasts::default(),
-            relay: Relay::new(settings),
-            telling: Telling::default(),
             store_requests: VecDeque::new(),
             shared,
-            broadcasts: Vec::new(),
             clients_asks: Vec::new(),
         }
     }
@@ -211,7 +150,7 @@ impl Clients {
         metrics.unavailable_replies_total.set(of_cluster);
         for (gauge, count) in [&metrics.channels, &metrics.patterns, &metrics.shard_channels]
             .into_iter()
-            .zip(self.channels.counts())
+            .zip(self.messaging.channel_counts())
         {
             gauge.set(count as u64);
         }
@@ -232,7 +171,7 @@ impl Clients {
             }
             Suspension::Syncing | Suspension::Staging(_) => {}
             Suspension::ChangingSetup => {
-                self.broadcasts.extend(setup::on_answer(connections, index, outcome, bytes))
+                self.messaging.queue(suspended::setup::on_answer(connections, index, outcome, bytes))
             }
             Suspension::AwaitingSetup(reply) => {
                 let reply = std::mem::take(reply);
@@ -251,15 +190,7 @@ impl Clients {
             client.touched = false;
             self.input_limits.enforce(client, self.usage);
             let socket = client.socket;
-            while let Some((reply, broadcast)) = client.next_broadcast(holds_messages) {
-                self.broadcasts.push((broadcast, ReplyTo::part(socket, reply, 0)));
-            }
-            client.carried.send_due(
-                socket,
-                &client.replies,
-                self.open_broadcasts.len(),
-                &mut self.broadcasts,
-            );
+            self.messaging.queue_due(client, holds_messages);
             client.take_slice();
             if client.watches.has_ended() || client.speculative.has_reads() {
                 self.ask_for_client(index);
@@ -285,15 +216,15 @@ impl Clients {
                 }
             } else if client.can_parse() && !client.is_scheduled {
                 client.is_scheduled = true;
-                self.starved.push(index);
+                self.parsing.starve(index);
             }
         }
         self.connections.reuse_touched(touched);
         if self.usage.unread_bytes > self.reply_limits.unread_bytes {
             self.shed_unread(actions);
         }
-        if limits::shard_room(self.usage).is_left() {
-            self.unblocked.append(&mut self.starved);
+        if connection::limits::shard_room(self.usage).is_left() {
+            self.parsing.unblock();
         }
     }
 
@@ -351,7 +282,7 @@ impl Clients {
         actions.push(Action::Close { socket: client.socket });
         self.usage.replace(client.counted, Usage::default());
         self.connections.publish_count();
-        self.broadcasts.extend(client.carried.into_unsent().map(|messages| (messages, ReplyTo::Nobody)));
+        self.messaging.queue(client.carried.into_unsent().map(|messages| (messages, ReplyTo::Nobody)));
         let socket = client.socket;
         self.connections.close_stage(socket, client.suspended);
         client.watches.into_all().for_each(|watch| self.connections.give_back(socket, watch));
@@ -375,7 +306,7 @@ impl Clients {
             if client.idle_time(now).as_secs() >= idle_seconds && idle_seconds > 0 {
                 self.close(index, actions);
             } else if needs_login && client.is_login_overdue(now) {
-                client.end_with(errors::NO_LOGIN);
+                client.end_with(connection::errors::NO_LOGIN);
                 self.connections.touch(index);
             } else if let Some(why) = client.disconnect_reason(now) {
                 // An idle client of a pool notices a dismissal only at its next command.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use redis::ScriptTexts;
 use redis::activity::{CallStatistics, Journal};
 
-use super::relay::Heard;
+use super::messaging::relay::Heard;
 use crate::audience::Audience;
 
 pub(super) struct Shared {

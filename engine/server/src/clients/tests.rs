@@ -10,8 +10,8 @@ use runtime::SocketId;
 
 use super::Clients;
 use super::connection::INITIAL_WINDOW;
-use super::errors::{REFUSED, STOPPING, UNKNOWN};
-use super::replies::SLICE_BYTES;
+use super::connection::errors::{REFUSED, STOPPING, UNKNOWN};
+use super::connection::replies::SLICE_BYTES;
 use super::shared::Shared;
 use node::base::address::Peer;
 use node::base::io::{Action, ClientData};
@@ -378,7 +378,7 @@ fn a_refusal_without_contact_is_sent_only_if_an_answer_follows_it() {
     assert_eq!(fixture.flush(), [send(&[REFUSED, b":1\r\n"].concat())]);
     fixture.complete_send();
     assert_eq!(fixture.flush(), [Did::Finish]);
-    assert!(fixture.clients.broadcasts.is_empty() && fixture.clients.usage.unread_bytes == 0);
+    assert!(fixture.clients.messaging.queued().is_empty() && fixture.clients.usage.unread_bytes == 0);
 }
 
 #[test]
@@ -405,10 +405,10 @@ fn a_message_waits_for_contact() {
     for (contact, sent) in [(Contact::Regained, 1), (Contact::Alone, 0)] {
         let mut fixture = closing(Contact::Lost);
         fixture.receive(b"PUBLISH c m\r\n");
-        assert!(fixture.flush().is_empty() && fixture.clients.broadcasts.is_empty());
+        assert!(fixture.flush().is_empty() && fixture.clients.messaging.queued().is_empty());
         fixture.clients.follow_contact(contact);
         assert_eq!(fixture.flush().contains(&Did::Finish), sent == 0);
-        assert_eq!(fixture.clients.broadcasts.len(), sent);
+        assert_eq!(fixture.clients.messaging.queued().len(), sent);
     }
 }
 

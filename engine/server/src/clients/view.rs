@@ -8,8 +8,8 @@ use raft::{GroupId, NodeId, Time};
 use redis::Setup;
 use redis::activity::{CallStatistics, Journal};
 
-use super::closing::Service;
-use super::ids::node_of;
+use super::connection::closing::Service;
+use super::connection::ids::node_of;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
 use net::level::Feature;
@@ -314,7 +314,7 @@ impl ClusterView for View {
     }
 
     fn request_bytes_max(&self) -> usize {
-        super::limits::request_bytes_max(self.memory_bytes, self.level())
+        super::connection::limits::request_bytes_max(self.memory_bytes, self.level())
     }
 
     fn input_bytes_max(&self) -> u64 {

@@ -74,9 +74,9 @@ impl App for Kv {
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
-            Matter::Commands { commands, are_passed_on, may_span, group, term, proposed } => {
+            Matter::Commands { commands, are_forwarded, may_span, group, term, proposed } => {
                 self.locking.borrow_mut().may_span = may_span;
-                self.decider.borrow_mut().begin_round(group, term, proposed, are_passed_on);
+                self.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
                 self.decide_commands(unix_ms, commands)
             }
             Matter::Due(request) => self

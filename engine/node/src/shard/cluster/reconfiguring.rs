@@ -125,13 +125,14 @@ fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) 
 /// new disk lacks the entries that the old one acknowledged.
 fn replaced_disks(replica: &mut Replica, members: &Members) -> Vec<NodeId> {
     let config = replica.raft.config();
-    replica.disks.retain(|(node, _)| config.contains(*node));
+    let disks = replica.as_leader().disks();
+    disks.retain(|(node, _)| config.contains(*node));
     let mut replaced = Vec::new();
     for node in members.nodes.iter().filter(|node| node.is_identified() && config.contains(node.node)) {
-        match replica.disks.iter().find(|(known, _)| *known == node.node) {
+        match disks.iter().find(|(known, _)| *known == node.node) {
             Some((_, disk)) if *disk != node.incarnation => replaced.push(node.node),
             Some(_) => {}
-            None => replica.disks.push((node.node, node.incarnation)),
+            None => disks.push((node.node, node.incarnation)),
         }
     }
     replaced

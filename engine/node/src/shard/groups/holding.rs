@@ -7,7 +7,9 @@ use raft::{EntryId, GroupId, HardState, Index, NodeId, Standing, Term, Time};
 use raftlog::RecoveredGroup;
 use runtime::Disk;
 
+use super::replica::Holding;
 use super::replica::feed::Feed;
+use super::router::Gate;
 use super::{Groups, Output};
 use crate::app::Dataset;
 use crate::members::Holders;
@@ -31,16 +33,20 @@ impl Groups {
         };
         let is_untouched = replica.raft.term() == Term(0);
         let is_held = if holders.has(me) {
-            replica.is_held || !self.follows_retired(number)
+            replica.holding.is_held() || !self.follows_retired(number)
         } else {
-            replica.is_held && !is_untouched
+            replica.holding.is_held() && !is_untouched
         };
-        let (replica, part) = (&mut self.replicas[number], (true, is_held, is_held && holders.keeps(me)));
+        let holding = match is_held {
+            false => Holding::Absent,
+            true if holders.keeps(me) => Holding::Lasting,
+            true => Holding::Transient,
+        };
+        let replica = &mut self.replicas[number];
         replica.receiver = holders.order.and_then(|order| order.to);
-        if (replica.is_placed, replica.is_held, replica.stays) == part {
+        if std::mem::replace(&mut replica.holding, holding) == holding {
             return;
         }
-        (replica.is_placed, replica.is_held, replica.stays) = part;
         // The entry of a paused task is in no feed.
         let after = if replica.is_busy() {
             EntryId::new(replica.raft.term(), replica.raft.applied_index().next())
@@ -80,8 +86,10 @@ impl Groups {
             replica.review_leader(turn);
             replica.poll(turn, peers);
             replica.serve_guests(turn.now, peers, true);
-            if let Some(holders) =
-                table.placing.of(replica.group).filter(|_| replica.is_placed && replica.is_held)
+            if let Some(holders) = table
+                .placing
+                .of(replica.group)
+                .filter(|_| replica.holding.is_placed() && replica.holding.is_held())
             {
                 self.drop_if_moved(turn, log, number, holders);
             }
@@ -111,22 +119,22 @@ impl Groups {
         }
         self.persist(log, number);
         let old = &mut self.replicas[number];
-        if old.has_writes() || old.is_busy() || old.guest.is_none() {
+        if old.has_writes() || old.is_busy() || old.router.guest().is_none() {
             return;
         }
         runtime::mark!("placing.dropped");
         tracing::info!(group = %old.group, "has moved to other nodes");
-        old.lose_track(&mut turn.answers);
-        let (group, mut route, guest, writers) =
-            (old.group, std::mem::take(&mut old.route), old.guest.take(), std::mem::take(&mut old.writers));
+        old.router.lose_track(&mut turn.answers);
+        old.router.set_gate(Gate::Open);
+        let (group, router, share) =
+            (old.group, std::mem::take(&mut old.router), std::mem::take(&mut old.share));
         let standing =
             if old.raft.standing() == Standing::Faulted { Standing::Faulted } else { Standing::Recovering };
         let mut hard_state =
             HardState { term: old.raft.term(), vote: old.raft.vote(), commit: Index::ZERO, standing };
         runtime::mutant!("placing.vote_forgotten" => hard_state = HardState::default());
         runtime::mutant!("placing.returning_votes" => hard_state.standing = HardState::default().standing);
-        let (share, patience) = (std::mem::take(&mut old.share), (old.patient_until, old.flowing_until));
-        (old.dataset, old.feed, route.awaits_own) = (Dataset::default(), None, false);
+        (old.dataset, old.feed) = (Dataset::default(), None);
         self.retire(turn, number);
         self.recovered.push((
             RecoveredGroup { group, hard_state, ..RecoveredGroup::default() },
@@ -134,8 +142,7 @@ impl Groups {
         ));
         let number = self.start_replica(turn, group, false);
         let empty = &mut self.replicas[number];
-        (empty.route, empty.guest, empty.writers, empty.share) = (route, guest, writers, share);
-        (empty.patient_until, empty.flowing_until) = patience;
+        (empty.router, empty.share) = (router, share);
         self.list_live();
     }
 
@@ -144,7 +151,7 @@ impl Groups {
     pub(super) fn follow_guests(&mut self, turn: &Turn, peers: &mut Peers, number: usize) -> bool {
         let replica = &mut self.replicas[number];
         replica.serve_guests(turn.now, peers, false);
-        let (was_guest, leads) = (replica.guest.is_some(), replica.raft.is_leader());
+        let (was_guest, leads) = (replica.router.guest().is_some(), replica.raft.is_leader());
         // A leader is announced once it can serve, and can answer inquiries.
         if leads
             && replica.announced < replica.applied().term
@@ -153,7 +160,7 @@ impl Groups {
             replica.announced = replica.raft.term();
             self.posting.due.push(number);
         }
-        match (was_guest, replica.stays || leads) {
+        match (was_guest, replica.holding.stays() || leads) {
             _ if replica.is_busy() => {}
             (false, false) => replica.become_guest(turn),
             (true, true) => {
@@ -186,7 +193,7 @@ impl Groups {
         let leaders = due
             .into_iter()
             .map(|number| &self.replicas[number])
-            .filter(|replica| replica.is_placed && replica.raft.is_leader());
+            .filter(|replica| replica.holding.is_placed() && replica.raft.is_leader());
         peers.post(turn.now, &Vec::from_iter(leaders.map(|replica| (replica.group, replica.bulletin(turn)))));
     }
 
@@ -196,12 +203,9 @@ impl Groups {
         for replica in self
             .replicas
             .iter_mut()
-            .filter(|replica| replica.guest.is_some() && peers.carries(link, replica.group))
+            .filter(|replica| replica.router.guest().is_some() && peers.carries(link, replica.group))
         {
-            replica
-                .guest
-                .iter_mut()
-                .for_each(|guest| _ = guest.polled.take_if(|(node, _)| *node == peers.peer(link).node));
+            replica.router.forget_poll(peers.peer(link).node);
         }
     }
 
@@ -212,7 +216,9 @@ impl Groups {
         leader: NodeId,
         (group, bulletin): (GroupId, Bulletin),
     ) {
-        if let Some(number) = self.number_of(group).filter(|number| self.replicas[*number].guest.is_some()) {
+        if let Some(number) =
+            self.number_of(group).filter(|number| self.replicas[*number].router.guest().is_some())
+        {
             self.replicas[number].hear(turn, leader, bulletin);
             self.replicas[number].poll(turn, peers);
             self.mark_dirty(number);

@@ -16,10 +16,12 @@ mod holding;
 #[cfg(feature = "simulation")]
 mod inspection;
 pub(super) mod intake;
+mod leader;
 pub(super) mod placer;
 mod replica;
 mod retiring;
 mod rollback;
+mod router;
 mod shares;
 pub(crate) mod starting;
 #[cfg(test)]
@@ -51,11 +53,12 @@ use crate::request::Outcome;
 use crate::request::handover::Handover;
 use backlog::Backlog;
 
+use intake::buckets::Buckets;
 use placer::demand::Demand;
 use placer::preferences::Preferences;
 pub(crate) use replica::Replica;
 pub(crate) use replica::machine::{FlushEnd, Machine, Machines};
-use replica::routing::{Buckets, Route};
+use router::Router;
 use timers::Timers;
 
 /// A replica's request to the store, or its output for the front.
@@ -103,7 +106,7 @@ pub(crate) struct Groups {
     /// The recovered groups whose replicas have not started.
     recovered: Vec<(RecoveredGroup, Machine)>,
     /// The requests for replicas that have not started.
-    unstarted: Route,
+    unstarted: Router,
     /// A retired replica keeps its number until it is destroyed.
     replicas: Vec<Replica>,
     /// The numbers of the replicas that are not retired, ascending; and each of them by the id of its group.
@@ -182,7 +185,7 @@ impl Groups {
             retired: VecDeque::new(),
             vacant: Vec::new(),
             has_retiring: false,
-            unstarted: Route::default(),
+            unstarted: Router::default(),
             replicas: Vec::new(),
             dirty: Vec::new(),
             writing: VecDeque::new(),
@@ -220,7 +223,7 @@ impl Groups {
 
     /// The same if this node holds the group.
     pub(crate) fn held_number_of(&self, group: GroupId) -> Option<usize> {
-        self.number_of(group).filter(|number| self.replicas[*number].is_held)
+        self.number_of(group).filter(|number| self.replicas[*number].holding.is_held())
     }
 
     fn hosts(&self, group: GroupId) -> bool {
@@ -270,7 +273,7 @@ impl Groups {
     /// Has this turn, or else the next, visit a replica.
     pub(super) fn mark_dirty(&mut self, number: usize) {
         let replica = &mut self.replicas[number];
-        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.is_retired {
+        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.holding.is_retired() {
             self.dirty.push(number);
         }
     }
@@ -310,7 +313,7 @@ impl Groups {
         is_log_crowded: impl FnOnce(&Log<D>) -> bool,
     ) {
         let Incoming { from, message, entries, configs, is_sender_lost } = incoming;
-        runtime::mutant!("placing.message_makes_replica" => self.number_of(message.group).into_iter().for_each(|number| self.replicas[number].is_held = true));
+        runtime::mutant!("placing.message_makes_replica" => self.number_of(message.group).into_iter().for_each(|number| if !self.replicas[number].holding.is_held() { self.replicas[number].holding = replica::Holding::Transient }));
         // Only the table makes a replica.
         let Some(number) = self.held_number_of(message.group) else { return };
         self.mark_dirty(number);
@@ -359,7 +362,7 @@ impl Groups {
             Event::ConfigCommitted { index, config } => {
                 tracing::debug!(group = %replica.group, %index, ?config, "has a new configuration");
                 self.has_new_config = true;
-                self.posting.due.extend(replica.is_placed.then_some(number));
+                self.posting.due.extend(replica.holding.is_placed().then_some(number));
             }
             Event::Recovered => tracing::info!(group = %replica.group, "has healed from its peers"),
             Event::NeedsSnapshot { to } => {
@@ -402,7 +405,7 @@ impl Groups {
         if replica.collect_write(log) {
             self.writing.push_back((log.building(), number));
         }
-        if replica.is_held {
+        if replica.holding.is_held() {
             self.timers.schedule(number, replica.raft.deadline());
         }
         if !replica.is_listed_waiting && replica.has_waiting() {
@@ -435,7 +438,7 @@ impl Groups {
     /// Ticks the cores whose deadlines have come.
     pub(super) fn tick<D: Disk>(&mut self, now: Time, log: &mut Log<D>) {
         while let Some(number) = self.timers.take_due(now) {
-            if self.replicas[number].is_retired || !self.replicas[number].is_held {
+            if !self.replicas[number].holding.is_held() {
                 continue;
             }
             let raft = &mut self.replicas[number].raft;
@@ -470,8 +473,8 @@ impl Groups {
     }
 
     /// No request for `group` fails before this time, whatever its deadline.
-    pub(super) fn patience(&self, group: GroupId) -> Time {
-        self.number_of(group).map_or(Time(0), |number| self.replicas[number].patience())
+    pub(super) fn earliest_timeout(&self, group: GroupId) -> Time {
+        self.number_of(group).map_or(Time(0), |number| self.replicas[number].router.earliest_timeout())
     }
 
     /// Fails the overdue requests that wait for the cluster to form.
@@ -484,7 +487,7 @@ impl Groups {
         for replica in &mut self.replicas {
             replica.unpark();
             replica
-                .route
+                .router
                 .expire(Time::NEVER, &mut turn.answers, |head| head.reply_to.unapplied(Outcome::Stopping));
             replica.expire(Time::NEVER, false, &mut turn.answers);
         }
@@ -492,7 +495,7 @@ impl Groups {
     }
 
     pub(super) fn owes_answers(&self) -> bool {
-        let owes = |replica: &Replica| replica.has_waiting() || !replica.route.passed.is_empty();
+        let owes = |replica: &Replica| replica.has_waiting() || !replica.router.forwarded().is_empty();
         self.unstarted.has_held() || self.iter().any(owes)
     }
 

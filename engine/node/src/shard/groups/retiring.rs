@@ -10,7 +10,7 @@ use raft::{Config, GroupId, Index, Raft, Time};
 use raftlog::RecoveredGroup;
 use runtime::Disk;
 
-use super::replica::Replica;
+use super::replica::{Holding, Replica};
 use super::{Groups, Output, starting};
 use crate::request::Outcome;
 use crate::shard::log::ShardLog;
@@ -26,7 +26,7 @@ impl Groups {
         self.has_retiring = false;
         for number in self.numbers() {
             let group = self.replicas[number].group;
-            if self.table.is_retired(group) && self.replicas[number].route.passed.awaits_answers() {
+            if self.table.is_retired(group) && self.replicas[number].router.forwarded().awaits_answers() {
                 self.has_retiring = true;
             } else if self.table.is_retired(group) {
                 runtime::mark!("table.retired");
@@ -49,15 +49,10 @@ impl Groups {
     pub(super) fn retire(&mut self, turn: &mut Turn, number: usize) {
         let replica = &mut self.replicas[number];
         replica.unpark();
-        replica.route.take_held().iter().for_each(|request| turn.answers.give_back(request.offer()));
-        replica.route.passed.give_up(|request, is_unapplied| match is_unapplied {
-            true => turn.answers.give_back(request.offer()),
-            false => turn.answers.fail(request.head.reply_to, Outcome::Unknown),
-        });
+        replica.router.close(&mut turn.answers);
         replica.expire(Time::NEVER, false, &mut turn.answers);
         replica.replicas_waiters.drain(..).for_each(|waiter| turn.answers.fail(waiter.to, Outcome::Unknown));
-        (replica.is_retired, self.by_group[replica.group.0 as usize]) = (true, None);
-        (replica.guest, replica.is_placed) = (None, false);
+        (replica.holding, self.by_group[replica.group.0 as usize]) = (Holding::Retired, None);
         for list in
             [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked, &mut self.posting.due]
         {
@@ -91,7 +86,7 @@ impl Groups {
         let raft = Raft::new(&self.raft_settings, group, false, empty, turn.now);
         let mut husk =
             Replica::new(group, raft, self.new_machine(group), Rc::<Config>::default(), turn.pulse.clone());
-        husk.is_retired = true;
+        husk.holding = Holding::Retired;
         self.replicas[number] = husk;
         self.retired.pop_front();
         self.vacant.push(number);

@@ -25,7 +25,8 @@ impl Groups {
 
     pub(super) fn recover_from_rollback(&mut self, turn: &mut Turn, number: usize) {
         let replica = &mut self.replicas[number];
-        if replica.is_held && replica.raft.is_alone() && replica.raft.standing() == Standing::Normal {
+        if replica.holding.is_held() && replica.raft.is_alone() && replica.raft.standing() == Standing::Normal
+        {
             let remedy = "Restore a backup, or all nodes with `ringraft restore --from DIR --salvage`";
             let reason = format!(
                 "its disk has gone back, and knows no other replica of group {}. {remedy}",
@@ -45,7 +46,9 @@ impl Groups {
         if self.is_rolled_back
             && turn.directory.groups.are_current()
             && self.table.age() == turn.directory.table().age()
-            && self.iter().all(|replica| !replica.is_held || replica.raft.standing() == Standing::Normal)
+            && self
+                .iter()
+                .all(|replica| !replica.holding.is_held() || replica.raft.standing() == Standing::Normal)
         {
             tracing::info!(shard = self.shard, "has recovered what its disk had lost");
             (self.is_rolled_back, log.watch.is_rolled_back) = (false, false);

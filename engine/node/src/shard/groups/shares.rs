@@ -59,7 +59,7 @@ impl Groups {
     #[inline]
     pub(super) fn share_of(&self, number: usize, own: Dataset) -> Dataset {
         let replica = &self.replicas[number];
-        let Some(guest) = replica.guest.as_ref().filter(|_| !runtime::mutant!("guest.bytes_left_out")) else {
+        let Some(guest) = replica.router.guest().filter(|_| !runtime::mutant!("guest.bytes_left_out")) else {
             return own;
         };
         match self.shares.get(&replica.group).filter(|(_, until)| guest.heard_at < *until) {

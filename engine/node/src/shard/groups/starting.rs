@@ -9,6 +9,7 @@ use snapshot::Manifest;
 
 use super::Groups;
 use super::backlog::Backlog;
+use super::replica::Holding;
 use super::replica::Replica;
 use super::replica::machine::Machine;
 use super::replica::skips::Skips;
@@ -94,7 +95,8 @@ impl Groups {
         let number = self.vacant.pop().unwrap_or(self.replicas.len());
         self.backlog.add(number, &raft);
         let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
-        (replica.skips, replica.is_held) = (Skips::at_start(&turn.settings, group, founded), is_held);
+        replica.skips = Skips::at_start(&turn.settings, group, founded);
+        replica.holding = if is_held { Holding::Unplaced } else { Holding::Absent };
         self.replicas.splice(number..self.replicas.len().min(number + 1), [replica]);
         self.by_group.resize(self.by_group.len().max(group.0 as usize + 1), None);
         self.by_group[group.0 as usize] = Some(u32::try_from(number).expect("no more replicas than ids"));
@@ -107,7 +109,8 @@ impl Groups {
     }
 
     pub(super) fn list_live(&mut self) {
-        self.live = (0..self.replicas.len()).filter(|number| !self.replicas[*number].is_retired).collect();
+        self.live =
+            (0..self.replicas.len()).filter(|number| !self.replicas[*number].holding.is_retired()).collect();
     }
 }
 

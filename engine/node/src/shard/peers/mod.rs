@@ -290,15 +290,15 @@ impl Peers {
         self.links[link].up && !self.heartbeats.is_lost(link)
     }
 
-    /// Queues a request for the peer, as [`outbox::Outbox::pass_on`] does. `None`: the link is down or full, or its peer is lost.
-    pub(super) fn pass_on(
+    /// Queues a request for the peer, as [`outbox::Outbox::forward`] does. `None`: the link is down or full, or its peer is lost.
+    pub(super) fn forward(
         &mut self,
         link: usize,
         head: RequestHead,
         trace: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
-        self.is_up(link).then(|| self.links[link].outbox.pass_on(head, trace, body)).flatten()
+        self.is_up(link).then(|| self.links[link].outbox.forward(head, trace, body)).flatten()
     }
 
     /// The number that the next request on `link` gets.

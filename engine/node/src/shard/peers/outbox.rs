@@ -1,4 +1,4 @@
-//! The outbox of a link: requests passed on to the peer, and answers to the peer's requests.
+//! The outbox of a link: requests forwarded to the peer, and answers to the peer's requests.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ const DELIVERY_TIME: Duration = Duration::from_millis(500);
 /// Commands in a frame's tail are aligned like entries.
 const ALIGN: usize = raft::ENTRY_ALIGN;
 
-/// A passed-on request with its answer.
+/// A forwarded request with its answer.
 pub(crate) struct Answered<'a> {
     /// Its number on the link.
     pub(crate) sequence: u64,
@@ -115,7 +115,7 @@ impl Outbox {
 
     /// Queues a request. Returns its number and its bytes. `None`: the outbox is full.
     #[inline]
-    pub(crate) fn pass_on(
+    pub(crate) fn forward(
         &mut self,
         head: RequestHead,
         trace: Trace,
@@ -289,7 +289,7 @@ impl Outbox {
         let call_max = CALL_BYTES_MAX.max(raft::COMMAND_BYTES_MAX);
         let reply_max = self.reply_bytes_max + CALLS_MAX * SMALL_REPLY_BYTES;
         [
-            Bound::new("requests passed on, of a link", self.places(), CALLS_MAX),
+            Bound::new("requests forwarded, of a link", self.places(), CALLS_MAX),
             Bound::new("bytes of requests for a link", calls, call_max),
             Bound::new("bytes of answers for a link", replies, reply_max),
         ]
@@ -418,7 +418,7 @@ mod tests {
     #[test]
     fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
         assert!(outbox.answered(0).is_none());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty());
         assert!(
@@ -430,21 +430,21 @@ mod tests {
     #[test]
     fn a_lost_link_tells_its_sent_requests_from_its_unsent_ones() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
-        assert!(outbox.pass_on(head(2, Kind::Read), Trace::default(), &b"r2".to_vec()).is_some());
-        assert!(outbox.pass_on(head(3, Kind::Write), Trace::default(), &b"w3".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(2, Kind::Read), Trace::default(), &b"r2".to_vec()).is_some());
+        assert!(outbox.forward(head(3, Kind::Write), Trace::default(), &b"w3".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(500_000));
         assert_eq!(body.calls.len(), 3);
         assert_eq!(body.calls[0].time_left_us, 1_500_000);
         assert_eq!(tail.len(), 48, "each command starts on 16 bytes");
-        assert!(outbox.pass_on(head(4, Kind::Write), Trace::default(), &b"w4".to_vec()).is_some());
+        assert!(outbox.forward(head(4, Kind::Write), Trace::default(), &b"w4".to_vec()).is_some());
         assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
         assert!(outbox.answered(0).is_none(), "an answer comes once");
         let seen: Vec<_> = outbox.lost().iter().map(|lost| (lost.sequence, lost.silence)).collect();
         assert_eq!(seen, [(1, Silence::Lost), (2, Silence::Lost), (3, Silence::Unsent)]);
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "nothing is waited for");
-        assert!(outbox.pass_on(head(5, Kind::Write), Trace::default(), &b"w5".to_vec()).is_some());
+        assert!(outbox.forward(head(5, Kind::Write), Trace::default(), &b"w5".to_vec()).is_some());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "not even sent");
         assert!(outbox.answered(3).is_none(), "sequences never repeat");
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
@@ -453,7 +453,7 @@ mod tests {
             "its deadline has passed, the grace has not"
         );
         assert_eq!(outbox.answered(4).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 5 }));
-        assert!(outbox.pass_on(head(6, Kind::Write), Trace::default(), &b"w6".to_vec()).is_some());
+        assert!(outbox.forward(head(6, Kind::Write), Trace::default(), &b"w6".to_vec()).is_some());
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
         assert!(outbox.overdue(Time(3_000_000), |_| Time(2_000_001)).is_empty(), "its group makes progress");
         assert_eq!(outbox.overdue(Time(3_000_000), |_| Time(0)).len(), 1);
@@ -463,7 +463,7 @@ mod tests {
     #[test]
     fn giving_up_drops_requests_and_keeps_answers() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(0));
         outbox.reply(7, Outcome::Done, Cow::Borrowed(b"+OK"), false);
@@ -496,7 +496,7 @@ mod tests {
     #[test]
     fn large_requests_and_answers_get_their_own_frames() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.pass_on(head(1, Kind::Write), Trace::default(), &vec![0; 20 << 20]).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &vec![0; 20 << 20]).is_some());
         outbox.reply(1, Outcome::Done, vec![0; 20 << 20].into(), false);
         assert!(!outbox.wants_frame_without(1 << 20));
         assert!(outbox.wants_frame_without(20 << 20));
@@ -507,7 +507,7 @@ mod tests {
     fn short_answers_pass_a_long_one_which_is_not_overdue_while_it_comes() {
         let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
         assert!((0..2).all(|call| {
-            follower.pass_on(head(call, Kind::Write), Trace::default(), &b"w".to_vec()).is_some()
+            follower.forward(head(call, Kind::Write), Trace::default(), &b"w".to_vec()).is_some()
         }));
         frames(&mut follower, 0);
         let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();

@@ -46,7 +46,7 @@ fn connected() -> [End; 2] {
         peers.set_members(&cluster.roster);
         peers.connect(START, PeerShard { node: NodeId(other), shard: 0 }, 1);
         assert!(
-            peers.pass_on(LINK, head(Kind::Read, 0), Trace::default(), &Vec::new()).is_none(),
+            peers.forward(LINK, head(Kind::Read, 0), Trace::default(), &Vec::new()).is_none(),
             "the link is not up yet"
         );
     }
@@ -107,7 +107,7 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
         ends[0]
             .parts
             .peers
-            .pass_on(
+            .forward(
                 LINK,
                 head(Kind::Write, 7),
                 Trace { term_tag: 5, awaited: 3, ..Trace::default() },
@@ -131,7 +131,7 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
 fn a_silent_peer_is_given_up_with_its_requests() {
     let mut ends = connected();
     for (kind, call) in [(Kind::Write, 1), (Kind::Read, 2)] {
-        assert!(ends[0].parts.peers.pass_on(LINK, head(kind, call), Trace::default(), &Vec::new()).is_some());
+        assert!(ends[0].parts.peers.forward(LINK, head(kind, call), Trace::default(), &Vec::new()).is_some());
     }
     exchange(&mut ends);
     let (peers, later) = (&mut ends[0].parts.peers, START + Duration::from_secs(1));

@@ -182,7 +182,7 @@ impl<D: Disk> Store<D> {
                 let own = dataset.bytes.max(files.map_or(0, |files| files.bytes()));
                 turn.directory.groups.publish_bytes(
                     replica.group,
-                    replica.guest.as_ref().map_or(own, |guest| guest.bulletin.bytes),
+                    replica.router.guest().map_or(own, |guest| guest.bulletin.bytes),
                 );
             }
         }

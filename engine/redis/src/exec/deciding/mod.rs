@@ -141,9 +141,9 @@ impl Decider {
         group: raft::GroupId,
         term: raft::Term,
         proposed: u64,
-        are_passed_on: bool,
+        are_forwarded: bool,
     ) {
-        self.carries_calls = are_passed_on;
+        self.carries_calls = are_forwarded;
         self.ranking.begin_round(group.0, term.0, proposed);
     }
 

@@ -4,7 +4,7 @@
 //! leader it holds new requests. Each turn begins with a slice of its task. Other groups are served as always.
 //!
 //! Time that a group spends on long work does not count against its requests: they fail only after a whole deadline
-//! without such work. A leader tells the other nodes of its work, for the requests that they have passed on.
+//! without such work. A leader tells the other nodes of its work, for the requests that they have forwarded.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ impl<D: Disk> Applier<'_, D> {
         self.turn.health().does(doing);
         let ended = task.resume();
         let now = self.turn.read_clock();
-        replica.be_patient(now, self.turn);
+        replica.router.note_work(now, self.turn);
         let (worker, ended) = ended?;
         let took = now.saturating_sub(since);
         if took >= LOGGED_AFTER {
@@ -81,7 +81,7 @@ impl<D: Disk> Applier<'_, D> {
                 && !self.groups.worked.contains(&number)
                 && !runtime::mutant!("flush.counts_against_deadline")
             {
-                replica.be_patient(self.turn.now, self.turn);
+                replica.router.note_work(self.turn.now, self.turn);
                 self.groups.worked.push(number);
             }
         }
@@ -92,7 +92,7 @@ impl<D: Disk> Applier<'_, D> {
         for number in self.groups.numbers() {
             let replica = &mut self.groups.replicas[number];
             if !replica.raft.is_alone() {
-                replica.note_progress(self.turn);
+                replica.router.note_progress(self.turn);
                 if replica.raft.leader().is_none_or(|leader| leader == self.turn.node()) {
                     self.tell_busy(number);
                 }
@@ -120,7 +120,7 @@ impl<D: Disk> Applier<'_, D> {
     /// The leader of `group`, on another node, does long work.
     pub(crate) fn handle_busy_leader(&mut self, group: GroupId) {
         if let Some(number) = self.groups.number_of(group) {
-            self.groups.replicas[number].be_patient(self.turn.now, self.turn);
+            self.groups.replicas[number].router.note_work(self.turn.now, self.turn);
         }
     }
 }

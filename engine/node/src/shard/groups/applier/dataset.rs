@@ -111,7 +111,7 @@ impl<D: Disk> Applier<'_, D> {
     pub(crate) fn measure(&mut self) {
         let (mut states_bytes, mut keys, mut keys_led, mut expired, mut functions) = (0, 0, 0, 0, (0, 0));
         let mut databases = Vec::new();
-        for replica in self.groups.replicas.iter_mut().filter(|replica| !replica.is_retired) {
+        for replica in self.groups.replicas.iter_mut().filter(|replica| !replica.holding.is_retired()) {
             if !replica.is_busy() {
                 let mut counts = Counts::default();
                 let bytes = replica
@@ -123,7 +123,7 @@ impl<D: Disk> Applier<'_, D> {
                 replica.measured = (counts, bytes.unwrap_or(0));
             }
             let (own, bytes) = &replica.measured;
-            let counts = replica.guest.as_ref().map_or(own, |guest| &guest.bulletin.counts);
+            let counts = replica.router.guest().map_or(own, |guest| &guest.bulletin.counts);
             let own_keys = counts.keys.unwrap_or(0);
             (states_bytes, keys, expired) = (states_bytes + bytes, keys + own_keys, expired + counts.expired);
             keys_led += if replica.raft.is_leader() { own_keys } else { 0 };

@@ -82,7 +82,7 @@ impl<D: Disk> Applier<'_, D> {
         for number in numbers {
             let replica = &mut self.groups.replicas[*number];
             replica.tune(self.turn, &conditions);
-            replica.writers.wanted_on = conditions.tells_changes.then_some(self.turn.shard);
+            replica.router.want_writers(conditions.tells_changes.then_some(self.turn.shard));
         }
     }
 
@@ -109,9 +109,9 @@ impl<D: Disk> Applier<'_, D> {
             }
         }
         // A leader that turns this node's requests away serves only others.
-        let is_served = |leader| !replica.route.is_turned_away_by(leader);
+        let is_served = |leader| !replica.router.is_turned_away_by(leader);
         if replica.raft.applied_index() >= next && replica.raft.leader().is_some_and(is_served) {
-            replica.note_progress(self.turn);
+            replica.router.note_progress(self.turn);
         }
         let bytes = began.map_or(0, |began| {
             if self.turn.directory.has_remote_listeners.load(Ordering::Relaxed) {
@@ -133,8 +133,8 @@ impl<D: Disk> Applier<'_, D> {
             self.groups[number].has_locks |= status.has_locks == Some(true);
         }
         self.follow_decisions(number);
-        let is_fed =
-            self.groups[number].is_placed && self.groups.follow_guests(self.turn, self.peers, number);
+        let is_fed = self.groups[number].holding.is_placed()
+            && self.groups.follow_guests(self.turn, self.peers, number);
         let replica = &mut self.groups.replicas[number];
         if let Some(events) =
             replica.machine.change(|machine| machine.take_events()).flatten().filter(|_| !is_fed)
@@ -142,9 +142,9 @@ impl<D: Disk> Applier<'_, D> {
             self.groups.outputs.push_back(Output::Events(replica.group, events));
         }
         // The requests behind one that this turn has claimed may go on, too.
-        let was_closed = std::mem::replace(&mut replica.route.has_claimed, false);
+        let was_closed = replica.router.take_claimed();
         self.turn.has_more |=
-            (replica.settle_route(&mut self.turn.answers) || was_closed) && replica.route.has_held();
+            (replica.settle_route(&mut self.turn.answers) || was_closed) && replica.router.has_held();
         if let Some((to, handover)) = replica.take_handover()
             && self.turn.directory.allows(&HANDOVER).is_ok()
         {
@@ -167,10 +167,10 @@ impl<D: Disk> Applier<'_, D> {
         {
             self.groups.outputs.push_back(Output::NeedsMaintenance(number));
         }
-        if replica.guest.is_none() {
+        if replica.router.guest().is_none() {
             self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
         }
-        if replica.is_held {
+        if replica.holding.is_held() {
             self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
             self.peers.queue_messages(number, replica.group, &replica.raft);
         }
@@ -192,7 +192,7 @@ impl<D: Disk> Applier<'_, D> {
             replica.waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
             if replica.reads.take_answered().inspect(|deadline| metrics.read.add(took(*deadline))).count() > 0
             {
-                replica.note_progress(self.turn);
+                replica.router.note_progress(self.turn);
             }
         }
         metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));

@@ -14,7 +14,7 @@ use crate::request::control::{
 };
 use crate::request::feed::Inquiry;
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
-use crate::shard::groups::replica::{Replica, ReplicasWaiter};
+use crate::shard::groups::replica::ReplicasWaiter;
 
 /// How long a command of the shard itself may take.
 const OWN_DEADLINE: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ impl<D: Disk> Intake<'_, D> {
         }
         if let (Some(inquiry), ReplyTo::Peer { node, .. }) = (Inquiry::decode(&bytes), head.reply_to) {
             let replica = &mut self.groups.replicas[replica];
-            replica.parked.fence(head.reply_to);
+            replica.parked().fence(head.reply_to);
             return self.turn.answers.push_bytes(
                 head.reply_to,
                 Outcome::Done,
@@ -74,15 +74,15 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Answers a control request that concerns only the replica's core.
     fn answer_in_raft(&mut self, replica: usize, head: &RequestHead, bytes: &[u8]) {
-        let Replica { raft, parked, .. } = &mut self.groups.replicas[replica];
         if bytes == FENCE_REQUEST {
-            parked.fence(head.reply_to);
+            self.groups[replica].parked().fence(head.reply_to);
             return self.turn.answers.push_bytes(
                 head.reply_to,
                 Outcome::Done,
-                fence_answer(raft.last()).into(),
+                fence_answer(self.groups[replica].raft.last()).into(),
             );
         }
+        let raft = &mut self.groups.replicas[replica].raft;
         // Until it has applied an entry of its own term, its state may lack acknowledged writes.
         if bytes == serves_request() && raft.term_at(raft.applied_index()) != Some(raft.term()) {
             return self.turn.answers.fail(head.reply_to, Outcome::Refused);

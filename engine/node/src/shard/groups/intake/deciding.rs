@@ -21,6 +21,7 @@ use crate::shard::groups::replica::annexes::{self, Unlogged};
 use crate::shard::groups::replica::decisions::Answer;
 use crate::shard::groups::replica::leading::{Led, Writes};
 use crate::shard::groups::replica::task::{Decision, Ended};
+use crate::shard::groups::router::Cause;
 use crate::shard::groups::{Output, Replica};
 use crate::shard::turn::Turn;
 
@@ -45,7 +46,8 @@ impl<D: Disk> Intake<'_, D> {
         let Some(unix_ms) =
             replica.unix_ms(self.peers, self.turn.now).filter(|_| has_room && !replica.needs_blocks)
         else {
-            (self.groups.lacked_room, replica.route.is_crowded) = (true, !has_room);
+            self.groups.lacked_room = true;
+            replica.router.set_cause(if has_room { Cause::NoLeader } else { Cause::NoRoom });
             return 0;
         };
         let (head, first) = &requests[0];
@@ -128,7 +130,7 @@ impl<D: Disk> Intake<'_, D> {
             let (kind, command) = match decided {
                 Decided::Write { command, reply, published } => {
                     index = index.next();
-                    let asked = if head.proxied { Vec::new() } else { asked };
+                    let asked = if head.is_forwarded { Vec::new() } else { asked };
                     answers.push(Answer { entry: EntryId { term, index }, reply, published, command: asked });
                     (Kind::Write, command)
                 }
@@ -159,8 +161,9 @@ impl<D: Disk> Intake<'_, D> {
 impl Replica {
     /// Notes what has kept the machine from a decision, and returns whether anything has.
     fn note_obstacle(&mut self) -> bool {
-        self.parked.obstacle = self.machine.with_locks(|locks| locks.obstacle()).flatten();
-        self.parked.obstacle.is_some()
+        let obstacle = self.machine.with_locks(|locks| locks.obstacle()).flatten();
+        self.as_leader().set_obstacle(obstacle);
+        obstacle.is_some()
     }
 
     /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
@@ -170,7 +173,7 @@ impl Replica {
             .filter(|(head, _)| head.kind != Kind::Read)
             .map(|(_, body)| encoded(*body))
             .collect();
-        let are_passed_on = requests.iter().any(|(head, _)| head.proxied);
+        let are_forwarded = requests.iter().any(|(head, _)| head.is_forwarded);
         let may_span =
             requests.iter().any(|(head, _)| head.kind == Kind::Decide && head.reply_to.lane().may_span());
         let (term, last) = (self.raft.term(), self.raft.last());
@@ -205,7 +208,7 @@ impl Replica {
                         unix_ms,
                         Matter::Commands {
                             commands: &mut some,
-                            are_passed_on,
+                            are_forwarded,
                             may_span,
                             group,
                             term,

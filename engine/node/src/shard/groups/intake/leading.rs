@@ -5,8 +5,10 @@ use runtime::Disk;
 
 use super::Intake;
 use crate::request::{Kind, Offer, Offers, Outcome, encoded};
+use crate::shard::groups::leader::Leader;
 use crate::shard::groups::replica::TimeEntry;
 use crate::shard::groups::replica::leading::{Led, Writes};
+use crate::shard::groups::router::Cause;
 
 /// A leader takes no write while this many committed entries wait for its own store. Followers answer their clients from their own
 /// replicas, so nothing else slows those clients.
@@ -18,7 +20,8 @@ impl<D: Disk> Intake<'_, D> {
         if self.groups[number].has_stopped() {
             return self.lead_stopped(number, requests);
         }
-        if self.groups[number].is_busy() || self.groups[number].handed.is_some() {
+        if self.groups[number].is_busy() || self.groups[number].leader().is_some_and(Leader::has_handed_over)
+        {
             return 0;
         }
         if self.peers.has_newer_setup(self.turn) && self.groups[number].group != GroupId(0) {
@@ -136,7 +139,8 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Notes that a leader has no room now. Returns whether the requests were taken: false.
     pub(super) fn no_room(&mut self, number: usize) -> bool {
-        (self.groups.lacked_room, self.groups[number].route.is_crowded) = (true, true);
+        self.groups.lacked_room = true;
+        self.groups[number].router.set_cause(Cause::NoRoom);
         false
     }
 

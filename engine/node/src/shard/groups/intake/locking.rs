@@ -5,15 +5,16 @@
 
 use std::time::Duration;
 
-use raft::{NodeId, Term, Time};
+use raft::{NodeId, Time};
 use runtime::Disk;
 use smallvec::SmallVec;
 
 use super::Intake;
 use crate::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use crate::base::level::EARLY_BUSY;
-use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, encoded};
+use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, Retry, encoded};
 use crate::shard::groups::Replica;
+use crate::shard::groups::leader::LockTable;
 
 /// A script that meets locked keys for this long becomes a transaction, which gets its turn by its age.
 const SCRIPT_WAIT: Duration = Duration::from_millis(100);
@@ -22,26 +23,25 @@ const SCRIPT_WAIT: Duration = Duration::from_millis(100);
 #[derive(PartialEq, Eq)]
 enum Fate {
     Passes(Passage),
-    /// It meets a barrier of this node's route.
-    IsGivenBack,
-    /// It goes back to its origin, behind another of its lane.
-    IsSentBack,
-    /// It goes back to its connection, which plans it anew.
-    IsOutdated,
+    Retries(Retry),
 }
 
 impl Replica {
     /// Opens the locks for a leader's term. False: entries of earlier leaders, which may hold locks, are not applied yet.
     fn open_locks(&mut self) -> bool {
         let term = self.raft.term();
-        let is_ready = || self.has_applied_all() || runtime::mutant!("locks.opened_early");
-        if self.parked.term != term
-            && is_ready()
+        if !self.has_open_locks()
+            && (self.has_applied_all() || runtime::mutant!("locks.opened_early"))
             && let Some(version) = self.machine.with_locks(|locks| locks.open(term))
         {
-            (self.parked.term, self.range_version) = (term, version);
+            self.as_leader().set_locks(LockTable::OpenIn(term));
+            self.range_version = version;
         }
-        self.parked.term == term
+        self.has_open_locks()
+    }
+
+    fn has_open_locks(&self) -> bool {
+        self.leader().is_some_and(|leader| leader.locks() == LockTable::OpenIn(self.raft.term()))
     }
 
     /// Whether a leader knows if it has locks. The entries of earlier leaders may have begun the first slot move.
@@ -68,7 +68,7 @@ impl<D: Disk> Intake<'_, D> {
             return self.lead_free(number, &requests[..controls]);
         }
         let mut taken = 0;
-        while taken < requests.len() && !self.groups[number].parked.is_woken {
+        while taken < requests.len() && !self.groups[number].has_woken() {
             let rest = &requests[taken..];
             let (count, goes_on) = match self.count_free(number, rest) {
                 0 => (0, self.take_one(number, rest[0])),
@@ -84,9 +84,9 @@ impl<D: Disk> Intake<'_, D> {
             taken += count + usize::from(goes_on);
             let replica = &mut self.groups[number];
             if replica.machine.with_locks(|locks| locks.take_wake()) == Some(true) {
-                replica.parked.wake();
+                replica.parked().wake();
             }
-            if !goes_on || replica.parked.term != replica.raft.term() {
+            if !goes_on || !replica.has_open_locks() {
                 break;
             }
         }
@@ -95,9 +95,9 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Counts the requests at the front that can be led together.
     fn count_free(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let replica = &self.groups[number];
+        let replica = &mut self.groups[number];
         let is_any_held = replica.machine.with_locks(|locks| locks.is_any_held()) != Some(false);
-        let is_idle = !is_any_held && replica.parked.is_idle() && replica.route.barriers.is_empty();
+        let is_idle = !is_any_held && replica.parked().is_idle() && !replica.router.has_barriers();
         let (may_span, mut last) = (requests[0].0.reply_to.lane().may_span(), SmallVec::new());
         let version = replica.range_version;
         let mut is_free = |&(head, body): &Offer<'_>| {
@@ -122,14 +122,14 @@ impl<D: Disk> Intake<'_, D> {
         let (replica, to) = (&mut self.groups[number], head.reply_to);
         let passage = if head.kind == Kind::Control && to.lane() == Lane::default() {
             Passage::Free
-        } else if replica.route.barriers.stop(to) {
-            return Some(Fate::IsGivenBack);
-        } else if replica.parked.follows_return(to) {
-            return Some(Fate::IsSentBack);
-        } else if let Some(age_ms) = replica.parked.age_before(to) {
+        } else if replica.router.is_barred(to) {
+            return Some(Fate::Retries(Retry::CrossGroup));
+        } else if replica.parked().follows_return(to) {
+            return Some(Fate::Retries(Retry::Order));
+        } else if let Some(age_ms) = replica.parked().age_before(to) {
             Passage::Waits { age_ms, is_stuck: false }
         } else if head.is_outdated(replica.range_version) {
-            return Some(Fate::IsOutdated);
+            return Some(Fate::Retries(Retry::Outdated));
         } else if head.kind == Kind::Control || !asks_locks {
             Passage::Free
         } else {
@@ -149,9 +149,7 @@ impl<D: Disk> Intake<'_, D> {
         let Some(fate) = self.fate(number, request, true) else { return self.no_room(number) };
         let answers = &mut self.turn.answers;
         match fate {
-            Fate::IsGivenBack => self.groups[number].route.barriers.answer(request, answers),
-            Fate::IsSentBack => self.send_back(number, head),
-            Fate::IsOutdated => answers.give_back(request),
+            Fate::Retries(reason) => self.retry(number, request, reason),
             Fate::Passes(Passage::Free) => return self.lead_step(number, request),
             Fate::Passes(Passage::Replaced(bytes)) => return self.lead_step(number, (head, &bytes)),
             Fate::Passes(Passage::Answered(answer)) => {
@@ -180,8 +178,8 @@ impl<D: Disk> Intake<'_, D> {
         let LedStep { growth, changes_range } = replica.machine.with_locks(note).unwrap_or_default();
         replica.growth.add(growth);
         if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
-            replica.parked.term = Term(0);
-            replica.parked.wake();
+            replica.as_leader().set_locks(LockTable::Closed);
+            replica.parked().wake();
         }
         true
     }
@@ -190,40 +188,42 @@ impl<D: Disk> Intake<'_, D> {
     fn take_hindered(&mut self, number: usize, request @ (head, _): Offer<'_>) -> bool {
         let (to, is_late) = (head.reply_to, self.waited(head) >= SCRIPT_WAIT);
         let replica = &mut self.groups[number];
-        match replica.parked.obstacle.take() {
+        match replica.as_leader().take_obstacle() {
             None => return false,
             Some(Obstacle::Locked) if !is_late || !to.lane().may_span() => {
                 self.park(number, request, 0, true)
             }
-            Some(_) if head.proxied => {
-                replica.parked.note_return(to, false);
-                self.turn.answers.fail(to, Outcome::Spans);
-            }
-            Some(_) => replica.route.barriers.answer(request, &mut self.turn.answers),
+            Some(_) => self.retry(number, request, Retry::CrossGroup),
         }
         true
     }
 
     fn park(&mut self, number: usize, (head, body): Offer<'_>, age_ms: u64, is_stuck: bool) {
         let (replica, to) = (&mut self.groups[number], head.reply_to);
-        let is_turned_away = to.origin().is_some_and(|(node, _)| replica.route.turned_away.contains(&node));
+        let is_turned_away = replica.as_leader().is_turned_away(to);
         // A transaction hears so at once, since it may carry requests for other keys.
         if is_stuck
             && (head.deadline <= self.turn.now
                 || to.lane() == Lane::STEP && self.turn.directory.allows(&EARLY_BUSY).is_ok())
         {
             self.turn.answers.fail(to, Outcome::Busy);
-        } else if replica.parked.is_stalled(to) || is_turned_away {
-            self.send_back(number, head);
+        } else if replica.parked().is_stalled(to) || is_turned_away {
+            self.retry(number, (head, body), Retry::Order);
         } else {
             self.turn.metrics().lock_waits_total.add(1);
-            replica.parked.add(age_ms, Request { head: *head, bytes: encoded(body) });
+            replica.parked().add(age_ms, Request { head: *head, bytes: encoded(body) });
         }
     }
 
-    fn send_back(&mut self, number: usize, head: &RequestHead) {
-        self.groups[number].parked.note_return(head.reply_to, true);
-        self.turn.answers.fail(head.reply_to, Outcome::NotLeader);
+    /// Has a request retried, and with it the later ones of its lane.
+    fn retry(&mut self, number: usize, request @ (head, _): Offer<'_>, reason: Retry) {
+        let (replica, answers) = (&mut self.groups[number], &mut self.turn.answers);
+        match reason {
+            Retry::CrossGroup if !head.is_forwarded => return replica.router.bar(request, answers),
+            Retry::Outdated => {}
+            _ => replica.parked().note_return(head.reply_to, reason != Retry::CrossGroup),
+        }
+        answers.retry(request, reason);
     }
 
     /// Has the locks of all groups reviewed, and their parked requests offered again.
@@ -238,17 +238,15 @@ impl<D: Disk> Intake<'_, D> {
             let counts = replica.machine.with_locks(|locks| locks.review(leads)).unwrap_or_default();
             sum.transactions += counts.transactions;
             (sum.keys, sum.stuck_keys) = (sum.keys + counts.keys, sum.stuck_keys + counts.stuck_keys);
-            parked += replica.parked.len() as u64;
-            replica.parked.has_long_work =
-                counts.has_long_work && !runtime::mutant!("locks.leader_leaves_work");
-            replica.parked.wake();
-            let has_work = counts.has_events || replica.parked.is_woken;
+            parked += replica.parked_count() as u64;
+            replica.leader_mut().into_iter().for_each(|leader| leader.note_review(counts.has_long_work));
+            let has_work = counts.has_events || replica.has_woken();
             // Only a stuck lock ends the wait, so the nodes of the requests must not give them up.
             if leads
                 && counts.keys > counts.stuck_keys
-                && replica.parked.is_any_due(self.turn.now + self.turn.settings.options.deadline / 2)
+                && replica.parked().is_any_due(self.turn.now + self.turn.settings.options.deadline / 2)
             {
-                replica.note_progress(self.turn);
+                replica.router.note_progress(self.turn);
                 self.groups.worked.push(number);
             }
             if has_work {

@@ -130,7 +130,7 @@ impl<D: Disk> Intake<'_, D> {
     fn propose_time(&mut self, number: usize) {
         let is_known = self.keep_time(number);
         let replica = &self.groups.replicas[number];
-        let is_idle = replica.raft.is_leader() && !replica.route.has_held();
+        let is_idle = replica.raft.is_leader() && !replica.router.has_held();
         let unix_ms = replica.unix_ms(self.peers, self.turn.now).filter(|_| is_idle && is_known);
         if let Some(command) = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, iter::once(None))) {
             self.offer_one((&replica.time_head(self.turn.now), &command));

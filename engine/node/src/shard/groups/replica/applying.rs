@@ -110,7 +110,7 @@ impl Replica {
         let (applied, committed) = (self.raft.applied_index(), self.raft.committed());
         let yields = !self.raft.is_leader()
             && committed.0 <= applied.0 + FOLLOWER_LAG_MAX
-            && self.route.passed.is_empty()
+            && self.router.forwarded().is_empty()
             && !self.has_waiting();
         if yields { Index(applied.0 + FOLLOWER_SHARE) } else { committed }
     }
@@ -137,7 +137,7 @@ impl Replica {
             if entry.kind == EntryKind::Noop {
                 self.retry_lost(entry.id.term, answers);
                 self.inherit(entry.id);
-            } else if !entry.annex.is_empty() && !self.route.passed.is_empty() {
+            } else if !entry.annex.is_empty() && !self.router.forwarded().is_empty() {
                 self.claim(&entry, answers);
             }
             let is_own_term = entry.id.term == self.raft.term();

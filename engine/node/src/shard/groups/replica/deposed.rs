@@ -9,16 +9,15 @@ use runtime::Disk;
 use super::Replica;
 use crate::request::{Kind, Lane, Outcome, ReplyTo, Request, RequestHead};
 use crate::shard::answers::Answers;
+use crate::shard::groups::router::Gate;
 
 impl Replica {
     /// Handles the loss of leadership.
     pub(crate) fn stepped_down<D: Disk>(&mut self, log: &Log<D>) {
-        self.disks.clear();
         self.time.index = Index::ZERO; // that entry may never be applied
         self.decisions.unlogged.clear();
-        self.route.turned_away.clear();
         self.unpark();
-        *self.parked = Default::default();
+        self.leader = None;
         self.keep_entries(log);
         self.defer_reads();
     }
@@ -27,8 +26,9 @@ impl Replica {
     /// turn out to be lost.
     pub(super) fn defer_reads(&mut self) {
         let reads = self.deferred_reads.keep(self.reads.take_all(), self.waiters.newest_write());
-        self.route.hold_in_front(reads);
-        self.route.awaits_own = !self.waiters.is_empty() || !self.deferred_reads.is_empty();
+        self.router.hold_in_front(reads);
+        let is_in_doubt = !self.waiters.is_empty() || !self.deferred_reads.is_empty();
+        self.router.set_gate(if is_in_doubt { Gate::AwaitsOwnWrites } else { Gate::Open });
     }
 
     /// Keeps the entries that writers wait for, before those of another leader replace them in the log.
@@ -45,7 +45,7 @@ impl Replica {
     /// Retries the requests that wait for entries of the terms before `term`, whose first entry is applied next.
     pub(super) fn retry_lost(&mut self, term: Term, answers: &mut Answers) {
         let is_own_term = self.waiters.oldest().is_some_and(|oldest| oldest.term >= term);
-        if !self.route.awaits_own || is_own_term || runtime::mutant!("write.lost_is_refused") {
+        if self.router.gate() == Gate::Open || is_own_term || runtime::mutant!("write.lost_is_refused") {
             return;
         }
         let kept = std::mem::take(&mut self.kept);
@@ -62,16 +62,16 @@ impl Replica {
                     entries.next_if(|entry| entry.id == waiter.id).map(|entry| entry.command.to_vec()),
                 ),
             };
-            let proxied = matches!(waiter.to, ReplyTo::Peer { .. });
+            let is_forwarded = matches!(waiter.to, ReplyTo::Peer { .. });
             let head = RequestHead {
                 group: self.group,
                 kind,
                 reply_to: waiter.to,
                 deadline: waiter.deadline,
-                proxied,
+                is_forwarded,
                 version: if waiter.to.lane() == Lane::STEP { RangeVersion::ANY } else { self.range_version },
             };
-            match bytes.filter(|_| !proxied) {
+            match bytes.filter(|_| !is_forwarded) {
                 Some(bytes) => again.push((waiter.id, Request { head, bytes })),
                 // An entry that had left the log's cache was not kept.
                 None => answers.fail(waiter.to, waiter.to.unapplied(Outcome::Refused)),
@@ -80,7 +80,7 @@ impl Replica {
         runtime::mark!("write.lost_and_retried", !again.is_empty());
         for (at, request) in self.deferred_reads.take_before(term) {
             let to = request.head.reply_to;
-            if request.head.proxied {
+            if request.head.is_forwarded {
                 answers.fail(to, to.unapplied(Outcome::Refused))
             } else {
                 again.push((at, request))
@@ -88,6 +88,6 @@ impl Replica {
         }
         // A read stands behind the write of its index.
         again.sort_by_key(|(at, _): &(EntryId, Request)| at.index);
-        self.route.hold_in_front(again.into_iter().map(|(_, request)| request).collect());
+        self.router.hold_in_front(again.into_iter().map(|(_, request)| request).collect());
     }
 }

@@ -28,7 +28,7 @@ const START_DISTANCE: u64 = 1 << 32;
 struct Event {
     index: Index,
     addressee: Addressee,
-    /// The request of its entry, if that was passed on.
+    /// The request of its entry, if that was forwarded.
     origin: Option<(NodeId, Traced)>,
     bytes: Box<[u8]>,
 }
@@ -270,7 +270,7 @@ impl Feed {
     }
 
     /// The events for a poll behind the first of `entries`, up to the last one or until they have `bytes_max`.
-    pub(super) fn portion(
+    pub(crate) fn portion(
         &self,
         node: NodeId,
         poll: Poll,

@@ -5,20 +5,27 @@
 
 use raft::{EntryId, NodeId, Time};
 
-use super::{Handed, Replica};
+use super::Replica;
 use crate::app::{Decided, Matter};
 use crate::request::handover::Handover;
 use crate::request::{Kind, Request, RequestHead};
+use crate::shard::groups::leader::Succession;
 
 impl Replica {
     /// The handover that is due, with its receiver.
     #[inline]
     pub(crate) fn take_handover(&mut self) -> Option<(NodeId, Handover)> {
         let to = self.raft.transfer_target().filter(|_| self.has_applied_all() && !self.is_busy());
-        let handed = to.map(|to| Handed { to, is_final: self.reads.is_empty() });
-        let to = to.filter(|_| self.handed != handed && !runtime::mutant!("watch.stays_with_leader"));
-        self.handed = handed;
-        let (to, reads) = (to?, self.machine.inspect(|machine| machine.decide(0, Matter::Handover))?);
+        let Some(to) = to else {
+            self.leader_mut()?.follow_succession(Succession::Unplanned);
+            return None;
+        };
+        let succession =
+            if self.reads.is_empty() { Succession::Final(to) } else { Succession::Provisional(to) };
+        if !self.as_leader().follow_succession(succession) || runtime::mutant!("watch.stays_with_leader") {
+            return None;
+        }
+        let reads = self.machine.inspect(|machine| machine.decide(0, Matter::Handover))?;
         let query = |read| if let Decided::Read { query, .. } = read { Some(query) } else { None };
         let queries: Vec<_> = reads.into_iter().filter_map(query).collect();
         let at = EntryId::new(self.raft.term(), self.raft.last());

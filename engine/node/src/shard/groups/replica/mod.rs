@@ -3,31 +3,24 @@
 
 pub(crate) mod annexes;
 pub(crate) mod applying;
-mod as_guest;
-mod barriers;
-mod claiming;
 pub(crate) mod decisions;
 mod deferred_reads;
 mod deposed;
 pub(crate) mod feed;
+mod for_guests;
 mod group_clock;
 mod growth;
-mod guest;
 mod handing_over;
 pub(crate) mod leading;
 mod leases;
 pub(crate) mod machine;
-pub(crate) mod parked;
-pub(crate) mod passed;
 mod reading;
 mod reads;
 pub(crate) mod room;
-pub(crate) mod routing;
 mod skipping;
 pub(crate) mod skips;
 pub(crate) mod task;
-mod waiters;
-mod writers;
+pub(super) mod waiters;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -44,6 +37,8 @@ use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
 use snapshot::{Attempts, Lookups};
 
+use super::leader::{Leader, LockTable, Parked};
+use super::router::{Cause, Gate, Router, Target};
 use crate::app::{Conditions, Counts, Dataset, LoggedTime};
 use crate::base::health::Doing;
 use crate::base::level::TRACING;
@@ -58,18 +53,13 @@ use deferred_reads::DeferredReads;
 use feed::Feed;
 use group_clock::GroupClock;
 use growth::Growth;
-use guest::Guest;
 use machine::Machine;
-use parked::Parked;
-use passed::Target;
 use reads::ReadQueue;
-use routing::Route;
 use skips::Skips;
 use task::{Ended, Paused, Worker};
 use waiters::Waiters;
-use writers::Writers;
 
-/// One group's member on this shard. On a node that does not hold the group it is empty, and has only the route.
+/// One group's member on this shard. On a node that does not hold the group it is empty, and has only the router.
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     incarnation: u32,
@@ -82,10 +72,6 @@ pub(crate) struct Replica {
     pub(crate) has_resumed: bool,
     /// The answer of the last task. Its memory is reused.
     pub(crate) reply: Vec<u8>,
-    /// Its requests do not fail before this time, because its group has done long work.
-    pub(crate) patient_until: Time,
-    /// Nor before this time, because its group has made progress.
-    pub(crate) flowing_until: Time,
     /// The numbers for metrics, and the memory of its state, as of the last review.
     pub(crate) measured: (Counts, u64),
     pub(crate) skips: Skips,
@@ -95,25 +81,17 @@ pub(crate) struct Replica {
     pub(crate) config: Rc<Config>,
     /// When its followers' progress is published next. Zero while it does not lead.
     pub(crate) publish_followers_at: Time,
-    /// The incarnation of each follower's disk when this leader first met it.
-    pub(crate) disks: Vec<(NodeId, u64)>,
-    pub(crate) route: Route,
+    pub(crate) router: Router,
+    leader: Option<Box<Leader>>,
     /// Its application has [locks](crate::app::Locks).
     pub(crate) has_locks: bool,
     /// It has none, and a slot move would give it some: the last term in which it has made sure of that as the leader.
     pub(crate) lockless_in: Option<Term>,
     /// The version of its range when it last opened its locks.
     pub(crate) range_version: RangeVersion,
-    /// The table of groups has its group no more, or an empty replica has taken its place.
-    pub(crate) is_retired: bool,
-    /// The node holds the group. Else the core gets no message and no time.
-    pub(crate) is_held: bool,
-    /// The table gives its group holders of its own, and says that this node stays one of them.
-    pub(crate) is_placed: bool,
+    pub(crate) holding: Holding,
     /// See [`Sender::receiver`].
     pub(crate) receiver: Option<NodeId>,
-    pub(crate) stays: bool,
-    pub(crate) guest: Option<Box<Guest>>,
     pub(crate) feed: Option<Box<Feed>>,
     /// The last term in which it has sent a bulletin as the leader.
     pub(crate) announced: Term,
@@ -121,19 +99,15 @@ pub(crate) struct Replica {
     pub(crate) led_terms: [Option<Term>; 2],
     /// It reports its voters to group 0 no earlier than this.
     pub(crate) reports_at: Time,
-    pub(crate) parked: Box<Parked>,
     /// The writes that wait for their entries to be applied.
     pub(crate) waiters: Waiters,
     /// Their entries, once this replica has stepped down.
     kept: Vec<Buffer>,
-    pub(crate) writers: Writers,
     pub(crate) decisions: Decisions,
     pub(crate) growth: Growth,
     pub(crate) reads: ReadQueue,
     /// Reads from an earlier leadership that precede waiting writes.
     pub(crate) deferred_reads: DeferredReads,
-    /// It has made its handover to the next leader, and takes no more requests.
-    pub(crate) handed: Option<Handed>,
     /// The handover of a leader that this replica is to succeed.
     pub(crate) inherited: Option<Box<Handover>>,
     /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
@@ -171,6 +145,39 @@ pub(crate) struct Replica {
     /// The highest applied entry that is damaged on this disk. A checkpoint must cover it.
     pub(crate) damaged_to: Index,
     pub(crate) room: Room,
+}
+
+/// What the table of groups makes of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Holding {
+    /// Every node holds the group.
+    Unplaced,
+    /// The group has holders of its own, and this node stays one of them.
+    Lasting,
+    /// The replica still catches up, or is about to go.
+    Transient,
+    /// The node does not hold the group. The core gets no message and no time.
+    Absent,
+    /// The table has the group no more, or an empty replica has taken this one's place.
+    Retired,
+}
+
+impl Holding {
+    pub(crate) fn is_held(self) -> bool {
+        matches!(self, Holding::Unplaced | Holding::Lasting | Holding::Transient)
+    }
+
+    pub(crate) fn is_placed(self) -> bool {
+        matches!(self, Holding::Lasting | Holding::Transient | Holding::Absent)
+    }
+
+    pub(crate) fn stays(self) -> bool {
+        matches!(self, Holding::Unplaced | Holding::Lasting)
+    }
+
+    pub(crate) fn is_retired(self) -> bool {
+        self == Holding::Retired
+    }
 }
 
 /// The entries that a replica has applied since its newest checkpoint: their bytes, and the time that they took.
@@ -230,40 +237,31 @@ impl Replica {
             has_locks: machine.with_locks(|_| ()).is_some(),
             lockless_in: machine.status().has_locks.map(|_| Term(0)),
             range_version: RangeVersion::FIRST,
-            is_retired: false,
-            is_held: true,
-            is_placed: false,
+            holding: Holding::Unplaced,
             receiver: None,
-            stays: true,
-            guest: None,
             feed: None,
             announced: Term(0),
             led_terms: [None; 2],
             reports_at: Time(0),
-            parked: Box::default(),
             raft,
             machine,
             pulse,
             task: None,
             has_resumed: false,
             reply: Vec::new(),
-            patient_until: Time(0),
-            flowing_until: Time(0),
             measured: Default::default(),
             skips: Skips::default(),
             is_stop_reported: false,
             config,
             publish_followers_at: Time(0),
-            disks: Vec::new(),
-            route: Route::default(),
+            router: Router::default(),
+            leader: None,
             waiters: Waiters::default(),
             kept: Vec::new(),
-            writers: Writers::default(),
             decisions: Decisions::default(),
             growth: Growth::default(),
             reads: ReadQueue::default(),
             deferred_reads: DeferredReads::default(),
-            handed: None,
             inherited: None,
             writes: VecDeque::new(),
             is_dirty: false,
@@ -291,7 +289,7 @@ impl Replica {
         if self.raft.is_leader() {
             return Some(Target { node: turn.node(), term: None, is_guest: false });
         }
-        if let Some(guest) = &self.guest {
+        if let Some(guest) = self.router.guest() {
             return guest.target();
         }
         let (node, term) = (self.raft.leader()?, self.raft.term());
@@ -309,27 +307,58 @@ impl Replica {
         self.raft.is_leader() && !is_stale
     }
 
-    /// Opens the route again once the applied log leaves no request in doubt. Returns whether it did.
+    /// Opens the router again once the applied log leaves no request in doubt. Returns whether it did.
     #[inline]
     pub(crate) fn settle_route(&mut self, answers: &mut Answers) -> bool {
-        let has_settled_own =
-            self.route.awaits_own && self.waiters.is_empty() && self.deferred_reads.is_empty();
+        let has_settled_own = self.router.gate() == Gate::AwaitsOwnWrites
+            && self.waiters.is_empty()
+            && self.deferred_reads.is_empty();
         if has_settled_own {
-            (self.route.awaits_own, self.kept) = (false, Vec::new());
+            self.router.set_gate(Gate::Open);
+            self.kept = Vec::new();
         }
-        if self.route.passed.is_empty() {
-            return has_settled_own;
+        if self.router.forwarded().is_empty() {
+            has_settled_own
+        } else {
+            self.router.settle(self.applied(), answers)
         }
-        let again =
-            self.route.passed.settle(self.applied(), |head| answers.fail(head.reply_to, Outcome::Refused));
-        self.route.hold_in_front(again);
-        self.route.passed.is_empty()
+    }
+
+    /// Its state as the leader. `None`: it does not lead, or has needed none yet.
+    pub(crate) fn leader(&self) -> Option<&Leader> {
+        self.leader.as_deref()
+    }
+
+    pub(crate) fn leader_mut(&mut self) -> Option<&mut Leader> {
+        self.leader.as_deref_mut()
+    }
+
+    /// The same for a replica that is known to lead.
+    #[inline]
+    pub(crate) fn as_leader(&mut self) -> &mut Leader {
+        self.leader.get_or_insert_default()
+    }
+
+    /// The requests that wait for a lock at a replica that is known to lead.
+    pub(crate) fn parked(&mut self) -> &mut Parked {
+        self.as_leader().parked_mut()
+    }
+
+    pub(crate) fn parked_count(&self) -> usize {
+        self.leader().map_or(0, |leader| leader.parked().len())
+    }
+
+    /// Whether its parked requests are to be offered again, before all others.
+    pub(crate) fn has_woken(&self) -> bool {
+        self.leader().is_some_and(|leader| leader.parked().is_woken())
     }
 
     /// Has the parked requests offered again, before the held ones.
     pub(crate) fn unpark(&mut self) {
         self.machine.with_locks(|locks| locks.forget_waiting());
-        self.route.hold_in_front(self.parked.take_all());
+        if let Some(leader) = &mut self.leader {
+            self.router.hold_in_front(leader.parked_mut().take_all());
+        }
     }
 
     /// Whether the group has stopped on this node.
@@ -371,25 +400,6 @@ impl Replica {
             (self.attempts, self.reply) = (attempts, reply);
         }
         is_current
-    }
-
-    /// Gives its requests a whole deadline from `now` on.
-    pub(crate) fn be_patient(&mut self, now: Time, turn: &Turn) {
-        if !runtime::mutant!("task.counts_against_deadline") {
-            self.patient_until = Time(now.0.saturating_add(turn.settings.deadline_us));
-        }
-    }
-
-    /// Notes that its group serves requests. The deadline of a request does not run while it waits behind those.
-    pub(crate) fn note_progress(&mut self, turn: &Turn) {
-        if !runtime::mutant!("queue.counts_against_deadline") {
-            self.flowing_until = Time(turn.now.0.saturating_add(turn.settings.deadline_us));
-        }
-    }
-
-    /// No request fails before this time, whatever its deadline.
-    pub(crate) fn patience(&self) -> Time {
-        self.patient_until.max(self.flowing_until)
     }
 
     /// Whether the whole log is applied and ends in the current term, so that no other leader's write is
@@ -474,7 +484,7 @@ impl Replica {
 
     /// Whether it leads its group. The core of a retired replica keeps its last role for ever.
     pub(crate) fn leads(&self) -> bool {
-        self.raft.is_leader() && !self.is_retired
+        self.raft.is_leader() && !self.holding.is_retired()
     }
 
     /// Answers each WAIT that has enough replicas or has timed out.
@@ -511,22 +521,15 @@ impl Replica {
         runtime::mutant!("install.keeps_old_state" => std::mem::swap(&mut self.machine, &mut machine));
         (self.logged_time, self.machine) = (machine.status().time, machine);
         self.has_locks = self.machine.with_locks(|_| ()).is_some();
-        self.parked.term = Term(0);
+        self.leader.iter_mut().for_each(|leader| leader.set_locks(LockTable::Closed));
         self.config = Rc::new(config);
         self.loaded.clear();
         self.unflushed = Unflushed::default();
         self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
         self.deferred_reads.drop_before(to, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        self.lose_track(answers);
+        self.router.lose_track(answers);
         if let Some(feed) = &mut self.feed {
             feed.restart(EntryId::new(self.raft.term_at(to).unwrap_or(self.raft.term()), to));
-        }
-    }
-
-    /// Gives up the passed-on writes whose outcome only the entries that it skips could tell.
-    pub(crate) fn lose_track(&mut self, answers: &mut Answers) {
-        if !self.route.passed.are_of_guest() {
-            self.route.passed.lose_track(|head| answers.fail(head.reply_to, Outcome::Unknown));
         }
     }
 
@@ -548,7 +551,7 @@ impl Replica {
     /// Fails the requests whose deadline has passed: appended writes as unknown, the others as not applied.
     /// `is_full`: the log has no room for entries, which explains the writes that a leader holds.
     pub(crate) fn expire(&mut self, now: Time, is_full: bool, answers: &mut Answers) {
-        if now < self.patience() {
+        if now < self.router.earliest_timeout() {
             return;
         }
         let leads = self.raft.is_leader();
@@ -558,8 +561,8 @@ impl Replica {
         // A parked request is held for a moment whenever it is offered again.
         let is_locked =
             leads && self.has_locks && self.machine.with_locks(|locks| locks.is_any_held()) == Some(true);
-        let is_crowded = self.route.is_crowded || is_locked;
-        self.route.expire(now, answers, |head| head.refusal(leads && is_full, is_crowded));
+        let is_crowded = self.router.cause() == Cause::NoRoom || is_locked;
+        self.router.expire(now, answers, |head| head.refusal(leads && is_full, is_crowded));
     }
 
     /// Whether the log has damaged entries that no checkpoint covers yet.
@@ -573,9 +576,9 @@ impl Replica {
             || !self.reads.is_empty()
             || !self.deferred_reads.is_empty()
             || !self.replicas_waiters.is_empty()
-            || self.route.has_held()
-            || self.parked.len() > 0
-            || self.route.passed.is_stalled()
+            || self.router.has_held()
+            || self.parked_count() > 0
+            || self.router.forwarded().is_stalled()
     }
 }
 
@@ -657,14 +660,6 @@ pub(crate) struct TimeEntry {
     pub(crate) proposed_at: Time,
     /// The latest time that it or an entry behind it tells.
     pub(crate) unix_ms: u64,
-}
-
-/// A handover that has been made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Handed {
-    to: NodeId,
-    /// No read was waiting. Else the handover is made again after them.
-    is_final: bool,
 }
 
 /// A WAIT: it ends when `wanted` other nodes have the log up to `index`.

@@ -162,7 +162,7 @@ impl<D: Disk> Transfers<D> {
             Input::NotConnected { socket, .. } => *socket,
             Input::PeerData { socket, .. } => *socket,
             Input::ClientAccepted { .. }
-            | Input::ClientResettled { .. }
+            | Input::ClientRelocated { .. }
             | Input::PeerAccepted { .. }
             | Input::ClientData { .. }
             | Input::Taken { .. } => {

@@ -1,0 +1,115 @@
+//! The state that a replica has only while it leads. It is dropped as a whole when the replica steps down.
+
+mod parked;
+
+use raft::{NodeId, Term};
+
+use crate::app::Obstacle;
+use crate::request::ReplyTo;
+pub(crate) use parked::Parked;
+
+/// The state of one leadership.
+#[derive(Default)]
+pub(crate) struct Leader {
+    locks: LockTable,
+    /// The last review of the locks has found [long work](crate::app::LockCounts::has_long_work).
+    has_long_work: bool,
+    /// What the last decision has met.
+    obstacle: Option<Obstacle>,
+    parked: Parked,
+    /// The origins that must retry a request for which there was no room.
+    turned_away: Vec<NodeId>,
+    /// The incarnation of each follower's disk when this leader first met it.
+    disks: Vec<(NodeId, u64)>,
+    succession: Succession,
+}
+
+/// Whether the application's locks judge requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LockTable {
+    /// They are rebuilt once the whole log is applied.
+    #[default]
+    Closed,
+    OpenIn(Term),
+}
+
+/// How far a leader is with its handover to the next one. Once that is made, it takes no more requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Succession {
+    #[default]
+    Unplanned,
+    /// Reads were waiting, so the handover is made again after them.
+    Provisional(NodeId),
+    Final(NodeId),
+}
+
+impl Leader {
+    pub(crate) fn locks(&self) -> LockTable {
+        self.locks
+    }
+
+    pub(crate) fn set_locks(&mut self, locks: LockTable) {
+        self.locks = locks;
+    }
+
+    pub(crate) fn has_long_work(&self) -> bool {
+        self.has_long_work
+    }
+
+    /// Takes the result of a review of the locks, after which the parked requests try again.
+    pub(crate) fn note_review(&mut self, has_long_work: bool) {
+        self.has_long_work = has_long_work && !runtime::mutant!("locks.leader_leaves_work");
+        self.parked.wake();
+    }
+
+    pub(crate) fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
+        self.obstacle = obstacle;
+    }
+
+    pub(crate) fn take_obstacle(&mut self) -> Option<Obstacle> {
+        self.obstacle.take()
+    }
+
+    pub(crate) fn parked(&self) -> &Parked {
+        &self.parked
+    }
+
+    pub(crate) fn parked_mut(&mut self) -> &mut Parked {
+        &mut self.parked
+    }
+
+    pub(crate) fn disks(&mut self) -> &mut Vec<(NodeId, u64)> {
+        &mut self.disks
+    }
+
+    pub(crate) fn has_handed_over(&self) -> bool {
+        self.succession != Succession::Unplanned
+    }
+
+    /// Takes the state of the succession, and returns whether it is a new one.
+    pub(crate) fn follow_succession(&mut self, succession: Succession) -> bool {
+        std::mem::replace(&mut self.succession, succession) != succession
+    }
+
+    pub(crate) fn has_turned_away(&self) -> bool {
+        !self.turned_away.is_empty()
+    }
+
+    /// Whether the origin of a request must retry an earlier one.
+    pub(crate) fn is_turned_away(&self, to: ReplyTo) -> bool {
+        to.origin().is_some_and(|(node, _)| self.turned_away.contains(&node))
+    }
+
+    /// The same for a new request. One that follows no open request ends that state.
+    pub(crate) fn turns_away(&mut self, to: ReplyTo) -> bool {
+        let Some((node, _)) = to.origin() else { return false };
+        self.turned_away.retain(|other| *other != node || to.trace().awaited > 0);
+        self.is_turned_away(to)
+    }
+
+    /// Notes that a request has found no room.
+    pub(crate) fn turn_away(&mut self, to: ReplyTo) {
+        let node = to.origin().map(|(node, _)| node).filter(|node| !self.turned_away.contains(node));
+        self.turned_away.extend(node);
+    }
+}

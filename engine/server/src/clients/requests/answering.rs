@@ -1,0 +1,163 @@
+//! From answers to replies. No reply is dropped or replaced for its size: a long one keeps the buffer that it came in,
+//! and `speculative.rs` bounds how many there can be.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use redis::activity::CommandLog;
+use redis::{Carrying, ClusterView, LongReply};
+use runtime::SocketId;
+
+use crate::clients::Clients;
+use crate::clients::connection::Suspension;
+use crate::clients::connection::errors;
+use crate::clients::connection::speculative::Repetition;
+use node::base::io::Action;
+use node::request::{Form, Kind, Outcome, Purpose, ReplyTo, Ticket};
+use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
+use redis::to_proto;
+
+impl Clients {
+    /// Turns the answer to a request into a reply, or into one part of it.
+    #[inline]
+    pub(crate) fn on_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        let Ticket { socket, reply, mut purpose, .. } = to;
+        match purpose {
+            Purpose::Part(_) | Purpose::Whole(_) | Purpose::Speculative(_) => {}
+            Purpose::Messages => return self.on_messages_sent(socket, reply),
+            Purpose::Departure(group) => return self.blocking.on_departure(group),
+            Purpose::Step { .. } | Purpose::Resume | Purpose::Dropped => return,
+            Purpose::Command(_) | Purpose::Query => unreachable!("this front serves no remote programs"),
+        }
+        if Carrying::is_one(&bytes) {
+            return self.on_carrying_answer(to, &bytes);
+        }
+        let Some(index) = self.connections.find(socket) else { return };
+        let error = errors::for_outcome(outcome);
+        match self.connections[index].suspended.as_ref().filter(|(of, _)| *of == reply) {
+            Some((_, Suspension::Staging(_))) => {
+                let Some(outcome) = self.connections.on_stage_answer(index, outcome, &bytes) else { return };
+                return self.on_answer(to, outcome, bytes);
+            }
+            Some(_) => return self.on_step_answer(index, outcome, error.unwrap_or(&bytes)),
+            None => {}
+        }
+        let bytes = error.map_or(bytes, Cow::Borrowed);
+        self.connections.touch(index);
+        let client = &mut self.connections[index];
+        if let Purpose::Speculative(form) = purpose {
+            // A leader of release 0.2.0 sends the long answer, or says that it has dropped it.
+            let is_too_long =
+                matches!(outcome, Outcome::TooLong | Outcome::Unknown) || bytes.len() > SPECULATIVE_BYTES_MAX;
+            if !client.on_speculative_answer(reply, is_too_long) {
+                return;
+            }
+            purpose = Purpose::Whole(form);
+        }
+        client.on_answer(bytes.len());
+        if bytes.starts_with(b"-")
+            && matches!(purpose, Purpose::Part(0) | Purpose::Whole(_))
+            && client.replies.is_open(reply)
+        {
+            if purpose != Purpose::Part(0) && self.withhold_refusal(index, reply, &bytes) {
+                return;
+            }
+            self.connections.record_error(index, reply, &bytes);
+        }
+        if bytes.len() as u64 >= self.view.setup().settings.large_reply_bytes.cast_unsigned() {
+            self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
+        }
+        if purpose == Purpose::Whole(Form::Lookup) && outcome == Outcome::Done {
+            let is_missing = u64::from(*bytes == *b"$-1\r\n");
+            self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
+        }
+        if let Purpose::Part(part) = purpose {
+            return self.on_part(index, reply, part, bytes.into_owned());
+        }
+        let client = &mut self.connections[index];
+        let proto = client.session.proto;
+        if bytes.len() < LONG_ANSWER_BYTES {
+            client.fill(reply, |out| to_proto(&bytes, proto, out));
+        } else {
+            client.fill_long(reply, LongReply::new(bytes.into_owned(), proto));
+        }
+    }
+
+    /// Adds one part to a gathered reply, and fills the reply with its last part.
+    fn on_part(&mut self, index: usize, reply: u64, part: u32, mut bytes: Vec<u8>) {
+        let service = self.connections.service;
+        let client = &mut self.connections[index];
+        let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else {
+            return;
+        };
+        if bytes == errors::UNCONFIRMED {
+            client.gathering.swap_remove(at);
+            return client.withhold_error(reply, errors::UNCONFIRMED);
+        }
+        let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
+        if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
+            bytes = errors::too_long_gathered(bytes_max);
+        }
+        if !gather.add_owned(part as usize, bytes) {
+            return;
+        }
+        let (proto, (_, gather)) = (client.session.proto, client.gathering.swap_remove(at));
+        let (found, missed) = gather.lookups();
+        self.directory.metrics(self.shard).count_lookups(found, missed);
+        if gather.bytes() >= LONG_ANSWER_BYTES {
+            client.fill_long(reply, gather.into_long(proto));
+        } else if service.withholds_from(client) {
+            let mut whole = Vec::new();
+            gather.finish(proto, &mut whole);
+            if !self.withhold_refusal(index, reply, &whole) {
+                self.connections[index].fill(reply, |out| out.append(&mut whole));
+            }
+        } else {
+            client.fill(reply, |out| gather.finish(proto, out));
+        }
+    }
+
+    /// Withholds a reply if it is a refusal that the client is not to see, and returns whether it has.
+    #[cold]
+    fn withhold_refusal(&mut self, index: usize, reply: u64, bytes: &[u8]) -> bool {
+        let is_withheld =
+            errors::is_refusal(bytes) && self.connections.service.withholds_from(&self.connections[index]);
+        if is_withheld {
+            self.connections[index].withhold(reply);
+        }
+        is_withheld
+    }
+
+    /// Asks the groups again for speculative reads, as firm requests.
+    pub(crate) fn repeat(&mut self, socket: SocketId, repetitions: Vec<Repetition>) {
+        for Repetition { reply, group, form, query } in repetitions {
+            self.connections.ask_group(
+                group,
+                Kind::Read,
+                ReplyTo::Client(Ticket::new(socket, reply, Purpose::Whole(form))),
+                query,
+            );
+        }
+    }
+
+    /// Closes the connections with the most unread bytes until the rest fits the shard's limit. Back-pressure bounds
+    /// each connection, but not their number.
+    #[cold]
+    pub(crate) fn shed_unread(&mut self, actions: &mut Vec<Action>) {
+        let unread = |index| self.connections.get(index).map(|client| (client.counted.unread_bytes, index));
+        let mut all: Vec<(usize, usize)> = self.connections.indexes().filter_map(unread).collect();
+        all.sort_unstable_by_key(|one| Reverse(*one));
+        let limit = self.reply_limits.unread_bytes;
+        for (bytes, index) in all {
+            if self.usage.unread_bytes <= limit {
+                return;
+            }
+            tracing::warn!(
+                address = %self.connections[index].session.address, bytes,
+                "closing the connection of a client: the clients of this shard have more than {} MiB of replies unread, and it has the most",
+                limit >> 20
+            );
+            self.close(index, actions);
+        }
+    }
+}

@@ -1,0 +1,387 @@
+//! From parsed commands to requests, or to replies that need no group.
+
+use std::sync::atomic::Ordering;
+
+use raft::Time;
+use redis::activity::CommandLog;
+use redis::table::{Flag, ReplyClass, Row};
+
+use super::parsing::{Parsed, ParsedCommand};
+use super::{RequestBody, Requests};
+use crate::clients::Clients;
+use crate::clients::connection::limits;
+use crate::clients::connection::table::request_kind;
+use crate::clients::connection::{Connection, INITIAL_WINDOW, Suspension};
+use crate::clients::suspended::setup;
+use node::request::files::FilesRequest;
+use node::request::{Form, Purpose, ReplyTo, RequestHead, Ticket};
+use node::shard::front::StoreRequest;
+use redis::{Asked, ClusterView, Command, Plan, Ranges, Request, Way, plan};
+
+impl Clients {
+    /// Plans every parsed command. Each is answered here or adds requests to `requests`.
+    pub(crate) fn plan<'t>(
+        &mut self,
+        now: Time,
+        parsed: &'t Parsed<'_>,
+        quoted: &'t [&'t [u8]],
+        requests: &mut Requests<'t>,
+    ) {
+        self.connections.queue_steps(requests);
+        if parsed.commands.is_empty() {
+            return self.reply_protocol_errors();
+        }
+        requests.reserve(parsed.commands.len());
+        self.view.refresh(now, self.connections.service);
+        self.monitors.lines = self.view.has_monitors().then(Vec::new);
+        let deadline = Time(now.0 + self.connections.deadline_us);
+        let mut commands = 0;
+        for command in &parsed.commands {
+            let client = &self.connections[command.client];
+            if client.resumes_at.is_some() {
+                continue;
+            }
+            let was_tracking = client.session.tracking.is_some();
+            let words = if command.quoted {
+                &quoted[command.words.clone()]
+            } else {
+                &parsed.words[command.words.clone()]
+            };
+            self.plan_one(command, words, deadline, requests);
+            let client = &mut self.connections[command.client];
+            if client.watches.follow(&client.session, &client.replies) && client.resumes_at.is_none() {
+                client.rewind(command.end);
+            }
+            // A command that waits in the input counts when it runs.
+            commands += u64::from(client.resumes_at.is_none_or(|at| at == command.end));
+            let is_tracking = client.session.tracking.is_some();
+            self.connections.queue_steps(requests);
+            if was_tracking || is_tracking {
+                self.caches.track(&mut self.connections, command.client);
+            }
+        }
+        self.caches.trim(&mut self.connections, &self.view);
+        self.monitors.forward_lines(&mut self.connections);
+        self.connections.metrics().commands_total.add(commands);
+        self.reply_protocol_errors();
+    }
+
+    /// Plans one command and carries it out, unless it is refused or paused.
+    fn plan_one<'t>(
+        &mut self,
+        command: &ParsedCommand,
+        words: &'t [&'t [u8]],
+        deadline: Time,
+        requests: &mut Requests<'t>,
+    ) {
+        let client = &mut self.connections[command.client];
+        if client.closing {
+            return; // it follows a QUIT
+        }
+        let is_large = command.bytes > self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX);
+        if (is_large || command.refused.is_some())
+            && let Some(error) =
+                command.refused.or_else(|| limits::excess(words, command.bytes, self.view.level()))
+        {
+            return client.refuse(error);
+        }
+        if is_http(words) {
+            client.closing = true;
+            return;
+        }
+        if self.pause.holds(&client.session, words, &self.view) {
+            client.is_paused = true;
+            return client.rewind(command.end - command.bytes);
+        }
+        let is_deep = client.speculative.is_open() || client.replies.len() >= self.reply_limits.firm_requests;
+        let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
+            None => false,
+            Some(ReplyClass::Short) if client.speculative.lets_writes_pass() => false,
+            Some(ReplyClass::Read) if !is_large && client.may_read_speculatively() => true,
+            Some(_) => return client.hold(command.end - command.bytes),
+        };
+        let previous = client.session.planned;
+        self.scratch.clear();
+        let mut plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
+        let Some(is_speculative) = speculates(client, &plan, previous, must_be_speculative) else {
+            return client.hold(command.end - command.bytes); // planning a read has changed nothing
+        };
+        let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
+        let (socket, changes) = (client.socket, client.session.take_subscription_changes());
+        self.change_subscriptions(socket, changes);
+        if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
+            return;
+        }
+        if is_large || matches!(&plan, Plan::Ask(asked, _) if asked.bytes.len() > self.entry_bytes_max) {
+            plan = self.plan_large(plan, words, command.bytes);
+        }
+        begin_own_broadcast(&mut self.connections[command.client]);
+        self.record_planned(command.client, words, &plan, is_wanted);
+        if command.bytes as u64 >= self.view.setup().settings.large_request_bytes.cast_unsigned() {
+            let reply = self.connections[command.client].replies.next();
+            self.record_large(command.client, reply, CommandLog::LargeRequest, command.bytes);
+        }
+        if !is_wanted && matches!(plan, Plan::Done) {
+            return;
+        }
+        match plan {
+            Plan::Block(blocked) => self.begin_blocking(command, *blocked),
+            Plan::ChangeSetup(change) => {
+                setup::begin_change(&mut self.connections, command.client, command.end, change)
+            }
+            Plan::Ask(asked, gather) if self.needs_stage(&asked) => {
+                self.begin_staging(command.client, command.end, asked, gather)
+            }
+            Plan::Migrate(migration) => self.begin_migration(command, migration),
+            Plan::TakeSnapshots if self.connections[command.client].session.last_command == "sync" => {
+                self.begin_sync(command.client, command.end, previous)
+            }
+            plan => self.carry_out(command, plan, is_speculative, deadline, requests),
+        }
+        if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
+            client.drop_last_reply();
+        }
+    }
+
+    /// Carries out a plan that does not suspend the client. The planner's reply, if any, is in `scratch`.
+    fn carry_out<'t>(
+        &mut self,
+        command: &ParsedCommand,
+        plan: Plan<'t>,
+        is_speculative: bool,
+        deadline: Time,
+        requests: &mut Requests<'t>,
+    ) {
+        let client = &mut self.connections[command.client];
+        match plan {
+            Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
+            Plan::Block(_) | Plan::Migrate(_) | Plan::ChangeSetup(_) => unreachable!("they suspend"),
+            Plan::Broadcast(broadcast, gather) => {
+                let reply = client.replies.reserve();
+                client.gathering.push((reply, gather));
+                client.queue_broadcast(reply, broadcast);
+            }
+            Plan::Close => {
+                client.replies.push(&self.scratch, &mut client.out);
+                client.closing = true;
+            }
+            Plan::One(request) => {
+                let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
+                requests.push((
+                    head(&request, &self.view.ranges, reply_to, deadline),
+                    RequestBody::Command(request.command),
+                ));
+            }
+            Plan::Scatter(parts, gather) => {
+                let reply = client.reserve_reply(command.bytes);
+                client.gathering.push((reply, gather));
+                for (part, request) in parts.into_iter().enumerate() {
+                    client.written.note_request(&request);
+                    let part = u32::try_from(part).expect("a command has at most a million arguments");
+                    let reply_to = ReplyTo::part(client.socket, reply, part);
+                    requests.push((
+                        head(&request, &self.view.ranges, reply_to, deadline),
+                        RequestBody::Command(request.command),
+                    ));
+                }
+            }
+            Plan::Ask(Asked { group, way, bytes }, gather) => {
+                let reply = reserve_grown_reply(client, command, bytes.len());
+                client.gathering.push((reply, gather));
+                if matches!(way, Way::Write | Way::Run) {
+                    client.written.note_group(group);
+                }
+                let kind = request_kind(way);
+                let reply_to = ReplyTo::part(client.socket, reply, 0);
+                let head = RequestHead {
+                    version: self.view.ranges.version(group),
+                    ..RequestHead::new(group, kind, reply_to, deadline)
+                };
+                requests.push((head, RequestBody::Owned(bytes)));
+            }
+            Plan::Clients(ask, gather) => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                client.gathering.push((reply, gather(usize::from(self.directory.placement.shards))));
+                self.clients_asks.push((ask, socket, reply));
+            }
+            Plan::Wait { replicas, timeout } => {
+                self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
+            }
+            Plan::ResetStatistics | Plan::TakeSnapshots | Plan::Files(_) | Plan::Status(_) => {
+                self.carry_out_on_node(command.client, plan)
+            }
+        }
+    }
+
+    /// Carries out a plan that concerns the node itself, and no group.
+    fn carry_out_on_node(&mut self, client: usize, plan: Plan<'_>) {
+        let client = &mut self.connections[client];
+        match plan {
+            Plan::ResetStatistics => {
+                for (shard, facts) in (0..).zip(self.directory.shards.iter()) {
+                    *self.shared.call_statistics(shard) = Default::default();
+                    facts.metrics.reset_statistics();
+                }
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+            Plan::TakeSnapshots if client.session.last_command == crate::admin::MOMENT => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                self.has_groups = true;
+                self.spanning.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
+            }
+            Plan::TakeSnapshots => {
+                if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
+                    self.store_requests.push_front(StoreRequest::CheckpointAll);
+                }
+                if self.scratch.is_empty() {
+                    net::resp::reply::simple(&mut self.scratch, "OK");
+                }
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+            Plan::Files(ask) => {
+                let (socket, reply) = (client.socket, client.replies.reserve());
+                let reply_to = ReplyTo::whole(socket, reply);
+                let request = FilesRequest {
+                    ask,
+                    moment: None,
+                    client: Some((self.shard, socket)),
+                    reply_to,
+                    encode: node::operators::files_in_words,
+                };
+                self.store_requests.push_back(StoreRequest::Files(request));
+            }
+            Plan::Status(_) => {
+                let status = node::observe::status::node_status(&self.directory);
+                net::resp::reply::bulk(&mut self.scratch, status.as_bytes());
+                client.replies.push(&self.scratch, &mut client.out);
+            }
+            _ => unreachable!("the other plans make requests or suspend"),
+        }
+    }
+
+    fn begin_migration(
+        &mut self,
+        command: &ParsedCommand,
+        mut migration: Box<redis::rdb::migrate::Migration>,
+    ) {
+        let client = &mut self.connections[command.client];
+        client.suspend(Suspension::Migrating(None), command.end);
+        client.watches.end(migration.watch(&self.view.ranges), &client.replies);
+        let step = migration.start();
+        self.migrations.advance(&mut self.connections, command.client, migration, step);
+    }
+
+    fn begin_blocking(&mut self, command: &ParsedCommand, blocked: redis::waiting::Blocked) {
+        let (group, number) = (blocked.group, self.blocking.add(&self.connections, command.client, blocked));
+        if number == 1 {
+            self.shared.has_workers.store(true, Ordering::Relaxed);
+        }
+        let client = &mut self.connections[command.client];
+        client.written.note_group(group);
+        client.suspend(Suspension::Blocked(number), command.end);
+        self.blocking.advance(&mut self.connections, number);
+    }
+
+    /// Ends the connections whose input is not valid RESP, with an error after their earlier replies.
+    fn reply_protocol_errors(&mut self) {
+        self.connections.for_each_touched(|client| {
+            if let Some(error) = client.protocol_error.take().filter(|_| !client.closing) {
+                self.scratch.clear();
+                error.write(&mut self.scratch);
+                client.end_with(&self.scratch);
+            }
+        });
+    }
+}
+
+/// Whether a plan is carried out as a speculative read. `None`: it must be and cannot, and so it waits.
+#[inline(always)] // the path of every command
+fn speculates(
+    client: &Connection,
+    plan: &Plan<'_>,
+    previous: Option<(&Row, bool)>,
+    must: bool,
+) -> Option<bool> {
+    Some(match plan {
+        Plan::One(request) if must && !request.may_write() => true,
+        Plan::One(Request { command: Command::Call(call), .. }) if !call.writes => {
+            is_in_run(client, previous)
+        }
+        Plan::One(Request { command: Command::Get { .. }, .. }) => {
+            client.replies.len() >= INITIAL_WINDOW && is_in_run(client, previous)
+        }
+        Plan::Done => false,
+        _ if must => return None,
+        _ => false,
+    })
+}
+
+/// Whether the planned read continues a pipeline of reads. It is speculative then although it could be firm, which
+/// keeps far less in memory. A read that may answer a whole collection is so from the third of a pipeline on.
+fn is_in_run(client: &Connection, previous: Option<(&Row, bool)>) -> bool {
+    let is_deep_for = |row: &Row| client.replies.len() >= INITIAL_WINDOW || !row.has(Flag::Fast);
+    client.replies.len() >= 2
+        && !client.mixes_commands
+        && client.may_read_speculatively()
+        && previous.is_some_and(|(row, _)| !row.writes())
+        && client.session.planned.is_some_and(|(row, _)| is_deep_for(row))
+}
+
+/// Queues the broadcast that the planned command needs beside its plan. Its reply is dropped, and holds back that of the command.
+#[inline]
+fn begin_own_broadcast(client: &mut Connection) {
+    let Some(broadcast) = client.session.broadcast.take() else { return };
+    let reply = client.replies.reserve();
+    client.drop_last_reply();
+    client.gathering.push((reply, redis::Gather::words(|_, _| Some(()))));
+    client.queue_broadcast(reply, *broadcast);
+}
+
+/// Reserves the reply to a request of `bytes`. The text of a script can make it larger than the command that the parser counted,
+/// so the later commands wait if it has filled the connection's room.
+fn reserve_grown_reply(client: &mut Connection, command: &ParsedCommand, bytes: usize) -> u64 {
+    let reply = client.reserve_reply(bytes);
+    if bytes > command.bytes && client.room().bytes == 0 {
+        client.rewind(command.end);
+    }
+    reply
+}
+
+/// Whether the reply counts as a keyspace hit or miss.
+fn is_lookup(request: &Request<'_>) -> bool {
+    matches!(request.command, Command::Get { .. })
+}
+
+/// Whether a command is HTTP, from a browser or a cross-protocol attack. Its connection closes without a reply, as in Redis.
+fn is_http(words: &[&[u8]]) -> bool {
+    words
+        .first()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+}
+
+/// Takes the place of the reply to a request for one group, and says where its answer goes.
+#[inline]
+fn reserve_answer(
+    client: &mut Connection,
+    bytes: usize,
+    request: &Request<'_>,
+    is_speculative: bool,
+) -> ReplyTo {
+    client.written.note_request(request);
+    let reply = client.reserve_reply(bytes);
+    let form = if is_lookup(request) { Form::Lookup } else { Form::Plain };
+    if is_speculative {
+        client.read_speculatively(reply, form, request);
+    }
+    let purpose = if is_speculative { Purpose::Speculative(form) } else { Purpose::Whole(form) };
+    ReplyTo::Client(Ticket::new(client.socket, reply, purpose))
+}
+
+#[inline]
+fn head(request: &Request<'_>, ranges: &Ranges, reply_to: ReplyTo, deadline: Time) -> RequestHead {
+    let kind = request_kind(request.way());
+    RequestHead {
+        version: ranges.version(request.group),
+        ..RequestHead::new(request.group, kind, reply_to, deadline)
+    }
+}
