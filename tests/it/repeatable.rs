@@ -24,7 +24,7 @@ fn every_load_takes_the_same_turns_each_time() {
     for (load, name) in Load::ALL {
         let [one, other] = [(); 2].map(|()| {
             let mut turns = 0;
-            Bench::warm(load).run(256, Role::Follower, &mut |turn| {
+            Bench::warm(load).run(256, Role::All, &mut |turn| {
                 turns += 1;
                 turn();
             });

@@ -10,8 +10,9 @@ use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, grey_scripts, group_state_scripts,
-    limit_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts, redis_scripts, scripts,
-    spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    limit_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts,
+    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
+    wrong_disk_scripts,
 };
 use testkit::needs::size;
 
@@ -872,4 +873,39 @@ fn keys_expire_beside_a_stuck_lock() {
 #[test]
 fn requests_wait_for_a_holder_that_works() {
     on_many_seeds(grey_scripts::requests_wait_for_a_holder_that_works);
+}
+
+#[test]
+fn a_followers_read_takes_one_round_trip() {
+    on_many_seeds(read_scripts::a_followers_read_takes_one_round_trip);
+}
+
+#[test]
+fn a_read_waits_for_no_write_of_another_client() {
+    on_many_seeds(read_scripts::a_read_waits_for_no_write_of_another_client);
+}
+
+#[test]
+fn a_read_waits_for_the_commit_of_a_transaction() {
+    on_many_seeds(read_scripts::a_read_waits_for_the_commit_of_a_transaction);
+}
+
+#[test]
+fn a_leader_takes_no_proof_from_before_a_read() {
+    on_many_seeds(read_scripts::a_leader_takes_no_proof_from_before_a_read);
+}
+
+#[test]
+fn one_witness_of_five_is_no_quorum() {
+    on_many_seeds(read_scripts::one_witness_of_five_is_no_quorum);
+}
+
+#[test]
+fn connections_spread_under_load_and_return() {
+    on_many_seeds(balancing_scripts::connections_spread_under_load_and_return);
+}
+
+#[test]
+fn long_work_makes_no_node_slow() {
+    on_many_seeds(grey_scripts::long_work_makes_no_node_slow);
 }

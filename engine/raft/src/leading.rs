@@ -155,6 +155,16 @@ impl Raft {
         Ok(self.last_read)
     }
 
+    /// Whether this leader and `other` are a quorum, and the term's first entry is committed. A read then needs no round if `other`
+    /// was in this term after the read began, and remembers its votes. That proves nothing for any other read.
+    pub fn is_quorum_with(&self, other: NodeId) -> bool {
+        let membership = &self.configs.membership;
+        let is_one = |slot: usize| [self.settings.node, other].contains(&membership.nodes()[slot]);
+        self.is_leader()
+            && self.term_at(self.commit) == Some(self.term)
+            && membership.quorum_value(|slot| is_one(slot).into()) == 1
+    }
+
     /// All reads up to the id are confirmed and may be served once the index is applied. `None` when
     /// there is nothing new.
     #[inline]

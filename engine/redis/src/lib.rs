@@ -59,7 +59,14 @@ pub use entry::{codec, codec::DecodeError, command};
 pub use exec::carrying::{Carrying, Ranking};
 pub use exec::deciding::{Decided, Decider};
 pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply, read};
-pub use exec::{broadcast::Broadcast, notice, rehearsal::rehearse, screen, scripts::ScriptTexts, users};
+pub use exec::{
+    broadcast::Broadcast,
+    notice,
+    rehearsal::rehearse,
+    screen,
+    scripts::{RecentScripts, ScriptTexts},
+    users,
+};
 pub use front::channels::{Channels, SubscriberCounts};
 pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};
 pub use front::gather::{Gather, Worded};

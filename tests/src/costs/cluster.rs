@@ -48,11 +48,25 @@ pub(super) enum Shape {
     WithGuest,
     /// Three programs with a `Map`.
     Map,
+    /// One server with one group and this many shards.
+    Shards(u16),
 }
 
 impl Shape {
     pub(super) fn nodes(self) -> usize {
-        usize::from(REPLICAS) + usize::from(self == Shape::WithGuest)
+        match self {
+            Shape::Shards(_) => 1,
+            _ => usize::from(REPLICAS) + usize::from(self == Shape::WithGuest),
+        }
+    }
+
+    fn shards(self) -> u16 {
+        if let Shape::Shards(shards) = self { shards } else { 1 }
+    }
+
+    /// The shards of all nodes. Either count is 1, so the *place* of a shard is the number of its node plus its own.
+    pub(super) fn places(self) -> usize {
+        self.nodes() * usize::from(self.shards())
     }
 
     pub(super) fn slots(self) -> SlotMap {
@@ -61,11 +75,11 @@ impl Shape {
 
     /// One segment holds all that a load writes.
     fn segment_bytes(self) -> u64 {
-        if self == Shape::OneGroup { 4 << 20 } else { 16 << 20 }
+        if matches!(self, Shape::OneGroup | Shape::Shards(_)) { 4 << 20 } else { 16 << 20 }
     }
 }
 
-/// The nodes whose turns are counted, and their counter.
+/// The places whose turns are counted, and their counter.
 pub(super) type Counted<'a> = (&'a [usize], Counter<'a>);
 
 /// A client's end of a connection.
@@ -75,7 +89,7 @@ pub(super) struct Connection(usize);
 /// One end of a connection. Its number is the slot of its socket; the other end's number differs in the last bit.
 #[derive(Default)]
 struct End {
-    /// `None`: a client has it, or it is closed.
+    /// Its place. `None`: a client has it, or it is closed.
     node: Option<usize>,
     arrived: Vec<u8>,
     reading: Reading,
@@ -91,12 +105,13 @@ enum Reading {
 
 struct Member {
     node: Node<SimDisk>,
-    disk: SimDisk,
-    inputs: Vec<Input>,
+    disks: Vec<SimDisk>,
 }
 
 pub(super) struct Cluster {
     members: Vec<Member>,
+    /// By place.
+    inputs: Vec<Vec<Input>>,
     ends: Vec<End>,
     actions: Vec<Action>,
     now_us: u64,
@@ -123,7 +138,7 @@ impl Member {
     fn start(shape: Shape, node: usize, home: &TempDir) -> Member {
         let builder = Engine::builder(id(node), home.path().join(node.to_string()))
             .client(address(node, CLIENT_PORT))
-            .shards(1)
+            .shards(shape.shards())
             .groups(shape.slots().groups().into())
             .segment_bytes(shape.segment_bytes())
             .log_bytes_max(16 * shape.segment_bytes())
@@ -135,7 +150,7 @@ impl Member {
         let keys: Factory =
             Arc::new(move |group| Box::new(Kv::with_memory(shape.slots().slots(group), u64::MAX)));
         let (builder, factory): (_, Factory) = match shape {
-            Shape::OneGroup | Shape::TwoGroups => (builder, keys),
+            Shape::OneGroup | Shape::TwoGroups | Shape::Shards(_) => (builder, keys),
             Shape::WithGuest => (builder.options(|options| options.replicas = Some(REPLICAS.into())), keys),
             Shape::Map => (
                 builder.of_machine::<Ordered<MapMachine>>(),
@@ -147,12 +162,20 @@ impl Member {
             random.fill(bytes);
             Ok(())
         });
-        let disk = SimDisk::new();
-        disk.set_timing(DISK, 0);
+        let disks = Vec::from_iter((0..shape.shards()).map(|_| SimDisk::new()));
+        disks.iter().for_each(|disk| disk.set_timing(DISK, 0));
         let randomness = [(); 24].map(|()| random.u8(..));
-        let node = data_dir
-            .and_then(|dir| Node::start(&builder, dir, randomness, |_| disk.clone(), factory, Time(0)));
-        Member { node: node.expect("a new node starts"), disk, inputs: Vec::new() }
+        let node = data_dir.and_then(|dir| {
+            Node::start(
+                &builder,
+                dir,
+                randomness,
+                |shard| disks[usize::from(shard)].clone(),
+                factory,
+                Time(0),
+            )
+        });
+        Member { node: node.expect("a new node starts"), disks }
     }
 }
 
@@ -163,16 +186,20 @@ impl Cluster {
         let members = (0..shape.nodes()).map(|node| Member::start(shape, node, &home)).collect();
         let mut cluster = Cluster {
             members,
+            inputs: (0..shape.places()).map(|_| Vec::new()).collect(),
             ends: Vec::new(),
             actions: Vec::new(),
             now_us: 0,
             tasks: Tasks::default(),
             _home: home,
         };
-        while cluster.now_us < SETTLE_US {
-            cluster.step(SETTLING_STEP_US, None);
-        }
+        cluster.pass(SETTLE_US);
         cluster
+    }
+
+    /// Lets time pass in long steps.
+    pub(super) fn pass(&mut self, time_us: u64) {
+        (0..time_us / SETTLING_STEP_US).for_each(|_| self.step(SETTLING_STEP_US, None));
     }
 
     pub(super) fn node(&self, node: usize) -> &Node<SimDisk> {
@@ -212,11 +239,7 @@ impl Cluster {
     pub(super) fn connect(&mut self, node: usize) -> Connection {
         let end = self.open(None, node);
         let (address, local_address) = (address(end, 40_000), address(node, CLIENT_PORT));
-        self.members[node].inputs.push(Input::ClientAccepted {
-            socket: socket(end ^ 1),
-            address,
-            local_address,
-        });
+        self.inputs[node].push(Input::ClientAccepted { socket: socket(end ^ 1), address, local_address });
         Connection(end)
     }
 
@@ -252,21 +275,24 @@ impl Cluster {
         self.ends.len() - 2
     }
 
-    /// Gives a turn to each node that has something to do.
+    /// Gives a turn to each shard that has something to do.
     fn step(&mut self, step_us: u64, mut counted: Option<&mut Counted<'_>>) {
         self.now_us += step_us;
         self.deliver();
         let (now_us, mut actions) = (self.now_us, std::mem::take(&mut self.actions));
-        for at in 0..self.members.len() {
-            let Member { node, disk, inputs } = &mut self.members[at];
-            let is_due =
-                disk.next_due().is_some_and(|due_us| due_us <= now_us) || node.deadline(0) <= Time(now_us);
-            if !is_due && inputs.is_empty() && !node.wants_visit(0) {
+        for at in 0..self.inputs.len() {
+            let shards = self.members[0].disks.len();
+            let (Member { node, disks }, inputs) = (&mut self.members[at / shards], &mut self.inputs[at]);
+            let (disk, shard) = (&disks[at % shards], u16::try_from(at % shards).expect("few shards"));
+            let is_due = disk.next_due().is_some_and(|due_us| due_us <= now_us)
+                || node.deadline(shard) <= Time(now_us);
+            if !is_due && inputs.is_empty() && !node.wants_visit(shard) {
                 continue;
             }
             disk.advance(now_us);
             node.set_wall_clock(EPOCH_MS + now_us / 1000);
-            let mut turn = || node.visit(0, Time(now_us), inputs, &mut actions).expect("a calm node goes on");
+            let mut turn =
+                || node.visit(shard, Time(now_us), inputs, &mut actions).expect("a calm node goes on");
             match &mut counted {
                 Some((counted, counter)) if counted.contains(&at) => counter(&mut turn),
                 _ => turn(),
@@ -292,7 +318,7 @@ impl Cluster {
                     Input::PeerData { socket, buffer, filled }
                 }
             };
-            self.members[node].inputs.push(input);
+            self.inputs[node].push(input);
         }
     }
 
@@ -303,27 +329,29 @@ impl Cluster {
                 let called = usize::from(address.port() - PEER_PORT - 1);
                 let own = self.open(Some(node), called);
                 self.members[node].node.dialing(0, dialer, socket(own));
-                self.members[node].inputs.push(Input::Connected { socket: socket(own) });
-                self.members[called].inputs.push(Input::PeerAccepted { socket: socket(own ^ 1) });
+                self.inputs[node].push(Input::Connected { socket: socket(own) });
+                self.inputs[called].push(Input::PeerAccepted { socket: socket(own ^ 1) });
             }
             Action::Send { socket, parts } => {
                 parts
                     .iter()
                     .for_each(|part| self.ends[end(socket) ^ 1].arrived.extend_from_slice(part.bytes()));
-                self.members[node].inputs.push(Input::Sent { socket, parts });
+                self.inputs[node].push(Input::Sent { socket, parts });
             }
             Action::Receive { socket } => self.ends[end(socket)].reading = Reading::All,
             Action::ReceiveInto { socket, buffer, from } => {
                 self.ends[end(socket)].reading = Reading::Into(buffer, from)
             }
             Action::Pause { socket } => self.ends[end(socket)].reading = Reading::Not,
-            Action::Relocate { .. } => unreachable!("each node has one shard"),
+            Action::Relocate { socket, shard, state } => {
+                let (end, place) = (&mut self.ends[end(socket)], usize::from(shard));
+                (end.node, end.reading) = (Some(place), Reading::Not);
+                self.inputs[place].push(Input::ClientRelocated { socket, state });
+            }
             Action::Close { socket: closed } => {
                 self.ends[end(closed)] = End::default();
                 if let Some(other) = self.ends[end(closed) ^ 1].node {
-                    self.members[other]
-                        .inputs
-                        .push(Input::Ended { socket: socket(end(closed) ^ 1), orderly: false });
+                    self.inputs[other].push(Input::Ended { socket: socket(end(closed) ^ 1), orderly: false });
                 }
             }
             Action::Measure { .. } | Action::Finish { .. } => {}

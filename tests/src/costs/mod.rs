@@ -12,10 +12,6 @@ use testkit::client::{Value, encode};
 
 use cluster::{Cluster, Connection, GROUP, Shape};
 
-/// Connections of the load. All go to one node.
-const CONNECTIONS: usize = 4;
-/// Requests that each connection sends at once.
-const PIPELINE: usize = 4;
 /// Keys, or fields and members, that a load uses in turn.
 const KEYS: usize = 1024;
 /// The fields or members of one collection.
@@ -42,6 +38,8 @@ pub enum Load {
     GuestSet,
     /// Overwrites a key of a `Map`, in the leader's program.
     MapPut,
+    /// Overwrites a string without a pipeline, through many connections to one node with this many shards.
+    Spread(u16),
 }
 
 fn key(number: usize) -> String {
@@ -54,7 +52,7 @@ fn value(number: usize) -> String {
 
 impl Load {
     /// All loads, with their names.
-    pub const ALL: [(Load, &str); 8] = [
+    pub const ALL: [(Load, &str); 11] = [
         (Load::Set, "SET"),
         (Load::Get, "GET"),
         (Load::HSet, "HSET"),
@@ -63,11 +61,15 @@ impl Load {
         (Load::MSet, "MSET"),
         (Load::GuestSet, "guest-SET"),
         (Load::MapPut, "Map-put"),
+        (Load::Spread(1), "1-shard"),
+        (Load::Spread(8), "8-shards"),
+        (Load::Spread(64), "64-shards"),
     ];
 
     /// The roles that are counted, with their names.
     pub fn roles(self) -> [(Role, &'static str); 2] {
         match self {
+            Load::Spread(_) => [(Role::Leader, "busiest"), (Role::All, "all")],
             Load::MSet => [(Role::Leader, "coordinator"), (Role::Follower, "other")],
             Load::GuestSet => [(Role::Guest, "guest"), (Role::Leader, "leader")],
             _ => [(Role::Leader, "leader"), (Role::Follower, "follower")],
@@ -76,6 +78,7 @@ impl Load {
 
     fn shape(self) -> Shape {
         match self {
+            Load::Spread(shards) => Shape::Shards(shards),
             Load::MSet => Shape::TwoGroups,
             Load::GuestSet => Shape::WithGuest,
             Load::MapPut => Shape::Map,
@@ -83,12 +86,17 @@ impl Load {
         }
     }
 
+    /// Its connections, which all go to one node, and the requests that each sends at once.
+    fn width(self) -> (usize, usize) {
+        if let Load::Spread(_) = self { (256, 1) } else { (4, 4) }
+    }
+
     /// The request of this number. Each write changes something.
     fn request(self, number: usize, script: &str) -> Vec<u8> {
         let (key, value) = (key(number), value(number));
         let (collection, score) = (format!("collection:{}", number % (KEYS / ELEMENTS)), number.to_string());
         let words: &[&str] = match self {
-            Load::Set | Load::GuestSet => &["SET", &key, &value],
+            Load::Set | Load::GuestSet | Load::Spread(_) => &["SET", &key, &value],
             Load::Get => &["GET", &key],
             Load::HSet => &["HSET", &collection, &key, &score],
             Load::ZAdd => &["ZADD", &collection, &score, &key],
@@ -110,6 +118,8 @@ pub enum Role {
     Follower,
     /// Has no replica, and serves the clients.
     Guest,
+    /// All shards together.
+    All,
 }
 
 impl Role {
@@ -124,7 +134,7 @@ pub type Counter<'a> = &'a mut dyn FnMut(&mut dyn FnMut());
 
 /// Where the requests come from.
 enum Clients {
-    Redis { connections: [Connection; CONNECTIONS], script_digest: String },
+    Redis { connections: Vec<Connection>, script_digest: String },
     Program(Map),
 }
 
@@ -149,17 +159,33 @@ impl Bench {
         let clients = if load == Load::MapPut {
             Clients::Program(cluster.map(leader))
         } else {
-            let connections = [(); CONNECTIONS].map(|()| cluster.connect(guest.unwrap_or(leader)));
+            let connections =
+                Vec::from_iter((0..load.width().0).map(|_| cluster.connect(guest.unwrap_or(leader))));
             cluster.send(connections[0], &encode(&[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()]));
             let script_digest = cluster.receive(connections[0], None).text().expect("a digest");
             Clients::Redis { connections, script_digest }
         };
         let first = if load == Load::Get { Load::Set } else { load };
         let mut bench = Bench { cluster, leader, guest, clients, load: first, sent: 0 };
+        if let Load::Spread(shards @ 2..) = load {
+            bench.spread(shards);
+        }
         bench.run(KEYS, Role::Leader, &mut |turn| turn());
         bench.load = load;
         bench.run(KEYS, Role::Leader, &mut |turn| turn());
         bench
+    }
+
+    /// Tells the node that its shards are busy, until all but the group's own serve the connections.
+    fn spread(&mut self, shards: u16) {
+        let full = runtime::CoreLoad { busy: 1000, used: 1000, room: 1000 };
+        (0..shards).for_each(|shard| self.cluster.node(0).set_core_load(shard, full));
+        for _ in 0..10 {
+            self.round(&[], &mut |turn| turn());
+            self.cluster.pass(100_000);
+        }
+        let has_clients = |shard| self.cluster.node(0).directory().metrics(shard).clients.get() > 0;
+        assert!(!has_clients(0) && (1..shards).all(has_clients), "the connections are spread after a second");
     }
 
     /// Runs `requests` requests to their replies. `counter` runs the turns of the nodes in `role`.
@@ -167,11 +193,17 @@ impl Bench {
     /// # Panics
     /// If a request fails or takes another way than its load says, or if a node changes its role.
     pub fn run(&mut self, requests: usize, role: Role, counter: Counter<'_>) {
-        let counted =
-            Vec::from_iter((0..self.load.shape().nodes()).filter(|node| self.role_of(*node) == role));
-        assert_eq!(counted.len(), usize::from(role.nodes()), "{:?}: the nodes that are {role:?}", self.load);
+        let counted = Vec::from_iter(
+            (0..self.load.shape().places()).filter(|place| role == Role::All || self.role_of(*place) == role),
+        );
+        assert!(
+            role == Role::All || counted.len() == usize::from(role.nodes()),
+            "{:?}: the nodes that are {role:?}",
+            self.load
+        );
         let (before, began_in) = (self.cross_group_requests(), self.rolls());
-        for _ in 0..requests / (CONNECTIONS * PIPELINE) {
+        let (connections, pipeline) = self.load.width();
+        for _ in 0..requests / (connections * pipeline) {
             self.round(&counted, counter);
         }
         assert_eq!((self.cluster.leader(GROUP), self.cluster.guest()), (Some(self.leader), self.guest));
@@ -207,11 +239,13 @@ impl Bench {
 
     /// Sends as many requests as may be in flight, and waits for their replies.
     fn round(&mut self, counted: &[usize], counter: Counter<'_>) {
-        let numbers = self.sent..self.sent + CONNECTIONS * PIPELINE;
+        let (connections, pipeline) = self.load.width();
+        let numbers = self.sent..self.sent + connections * pipeline;
         self.sent = numbers.end;
         match &self.clients {
             Clients::Redis { connections, script_digest } => {
-                let senders = connections.iter().flat_map(|connection| [*connection; PIPELINE]);
+                let senders =
+                    connections.iter().flat_map(|connection| std::iter::repeat_n(*connection, pipeline));
                 for (connection, number) in senders.clone().zip(numbers) {
                     self.cluster.send(connection, &self.load.request(number, script_digest));
                 }

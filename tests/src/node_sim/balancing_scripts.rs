@@ -169,3 +169,24 @@ pub fn a_node_changes_its_shards_and_its_address_at_once(mut random: Rng, trace:
     script.put(moved, "k", "v");
     script.end();
 }
+
+/// Busy clients are spread over the shards, and come back when their load is light. Their history stays linearizable, also through
+/// a change of leader.
+pub fn connections_spread_under_load_and_return(mut random: Rng, trace: Trace) {
+    let mut script =
+        Script::begin(random.fork(), trace, 2, |profile| (profile.shards, profile.clients) = (4, 200));
+    let serving = |script: &mut Script| {
+        script.world.machines[0].running().map(|node| node.directory().metrics(0).serving_shards.get())
+    };
+    script.world.set_core_loads(|shard| if shard == 0 { BUSY } else { FREE });
+    script.begin_clients();
+    script.wait("three shards to serve", |script| serving(script) == Some(3));
+    let other = 1 - script.leader().unwrap_or(0);
+    script.lead(other);
+    script.world.set_core_loads(|_| FREE);
+    script.wait("one shard to serve", |script| serving(script) == Some(1));
+    let moved =
+        script.world.machines[0].running().map(|node| node.directory().metrics(0).resettled_total.get());
+    script.claim(moved > Some(0), "no connection has left shard 0");
+    script.end();
+}

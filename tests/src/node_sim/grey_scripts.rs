@@ -355,3 +355,18 @@ pub fn a_write_at_a_healthy_node_outlasts_the_election_after_a_frozen_disk(mut r
     }
     script.end();
 }
+
+/// A long script delays its leader's answers to the other nodes. That leader stays, as the next one would fare no better.
+pub fn long_work_makes_no_node_slow(mut random: Rng, trace: Trace) {
+    let mut script = calm(&mut random, trace, 3, |profile| profile.work_unit_us = 200);
+    script.lead(0);
+    let term = script.term();
+    script.world.weather.slow(|from, _| if from == 0 { 60_000 } else { 0 });
+    for _ in 0..10 {
+        script.send_aside(0, "EVAL \"for i=1,50000 do end\" 1 k");
+        script.pass(1_000_000);
+    }
+    let is_same = script.term() == term;
+    script.claim(is_same, "there was an election");
+    script.end();
+}

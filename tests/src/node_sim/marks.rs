@@ -85,6 +85,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("store.range_passed", BySeeds),
     ("cache.missed", BySeeds),
     ("read.cold", BySeeds),
+    ("read.passes_writes", BySeeds),
     ("apply.cold", BySeeds),
     ("load.hurried", BySeeds),
     ("cache.evicted", BySeeds),

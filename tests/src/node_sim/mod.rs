@@ -42,6 +42,7 @@ pub mod placing_scripts;
 mod process;
 pub mod profile;
 pub mod race_scripts;
+pub mod read_scripts;
 pub mod redis_scripts;
 mod regrouping;
 mod restored;

@@ -11,7 +11,7 @@ use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, grey_scripts,
     group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts, placing_scripts,
-    race_scripts, redis_scripts, scripts, stage_scripts, storage_scripts, transfer_scripts,
+    race_scripts, read_scripts, redis_scripts, scripts, stage_scripts, storage_scripts, transfer_scripts,
     wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
@@ -116,6 +116,11 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "read.behind_given_up_write",
         "a read is asked elsewhere although the write behind it has an unknown outcome",
     ),
+    ("read.earlier_entry_proves", "the commit of an entry from before a read counts as its proof"),
+    ("read.witness_confirms_all", "the witness of one read confirms other reads too"),
+    ("read.witness_is_quorum", "one witness suffices in any group"),
+    ("read.passes_steps", "a read passes the Commit of a transaction"),
+    ("read.passes_own_write", "a read passes a write of its connection"),
     ("read.without_round", "a read is answered without proof that its leader still leads"),
     (
         "level.raised_unprepared",
@@ -287,6 +292,11 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("skip.promise_forgotten", scripts::an_entry_is_stepped_over),
     ("read.behind_later_writes", scripts::leaders_step_down_amid_pipelines),
     ("read.behind_given_up_write", failover_scripts::a_read_is_not_repeated_behind_a_given_up_write),
+    ("read.earlier_entry_proves", read_scripts::a_leader_takes_no_proof_from_before_a_read),
+    ("read.witness_confirms_all", read_scripts::a_leader_takes_no_proof_from_before_a_read),
+    ("read.witness_is_quorum", read_scripts::one_witness_of_five_is_no_quorum),
+    ("read.passes_steps", read_scripts::a_read_waits_for_the_commit_of_a_transaction),
+    ("read.passes_own_write", read_scripts::a_read_waits_for_no_write_of_another_client),
     ("read.without_round", failover_scripts::a_replaced_leader_is_read),
     ("waiting.last_is_first", redis_scripts::waiters_keep_their_order),
     ("scripts.text_stays_behind", redis_scripts::scripts_are_not_forgotten),

@@ -11,7 +11,7 @@ pub trait Locks {
     /// The group's slots, and whether a prepared transaction may change them. The simulator checks that each slot has one owner.
     fn ownership(&self) -> (std::ops::Range<u16>, bool);
 
-    /// Whether any lock is held. If not, only [steps](crate::request::Lane::STEP) are asked about.
+    /// Whether any lock is held. If not, only [steps](crate::request::Lane::Step) are asked about.
     fn is_any_held(&self) -> bool;
 
     /// Says what is to be done with a request. A request may be asked about several times.

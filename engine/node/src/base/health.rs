@@ -96,25 +96,29 @@ impl Health {
     }
 }
 
+/// The monitor measures this often in a second.
+pub(crate) const MEASURES_PER_LOOK: u32 = 10;
+
 /// The thread that watches the shards of one node. Dropping the monitor ends the thread.
 pub(crate) struct Monitor {
     _stop: mpsc::Sender<()>,
 }
 
 impl Monitor {
-    /// Starts the thread, which calls `each_second` after each look.
+    /// Starts the thread, which calls `measure` [`MEASURES_PER_LOOK`] times between two looks.
     pub(crate) fn start(
         shards: Vec<Arc<Health>>,
-        mut each_second: impl FnMut() + Send + 'static,
+        mut measure: impl FnMut() + Send + 'static,
     ) -> io::Result<Monitor> {
         let (stop, stopped) = mpsc::channel();
         std::thread::Builder::new().name("ringraft-health".to_owned()).spawn(move || {
             let mut seen = vec![Seen::default(); shards.len()];
-            while stopped.recv_timeout(LOOK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let waits =
+                || stopped.recv_timeout(LOOK_INTERVAL / MEASURES_PER_LOOK) == Err(RecvTimeoutError::Timeout);
+            while (0..MEASURES_PER_LOOK).all(|_| waits().then(&mut measure).is_some()) {
                 for (shard, (health, seen)) in shards.iter().zip(&mut seen).enumerate() {
                     seen.look(shard, health);
                 }
-                each_second();
             }
         })?;
         Ok(Monitor { _stop: stop })

@@ -48,6 +48,8 @@ impl fmt::Display for Fitness {
 pub(crate) struct Symptoms {
     /// Its disk does not answer.
     pub(crate) is_stalled: bool,
+    /// One of its groups has lately done long work, here or at its leader.
+    pub(crate) has_long_work: bool,
     /// The time that each write of its log has lately taken at least.
     pub(crate) write_time: Option<std::time::Duration>,
     /// The members to which one of its links is down.

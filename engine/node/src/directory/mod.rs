@@ -10,6 +10,7 @@ mod groups;
 mod lag;
 mod latest_time;
 mod machine;
+pub mod metering;
 pub mod missing;
 mod nodes;
 mod scans;
@@ -36,6 +37,7 @@ use groups::GroupTable;
 pub use machine::MachineFacts;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
+pub use shards::ShardCount;
 use shards::{ShardFacts, ShardTable};
 use stops::Stops;
 
@@ -70,6 +72,10 @@ pub struct Directory {
     pub(crate) tls: AssertUnwindSafe<crate::tls::Tls>,
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
     pub has_remote_listeners: AtomicBool,
+    /// The shards with clients that track keys.
+    pub tracking: ShardCount,
+    /// The shards with monitors.
+    pub monitoring: ShardCount,
     /// The balancer gets reports, so cores and requests are measured.
     pub is_measured: AtomicBool,
     members: RwLock<Arc<Members>>,
@@ -112,6 +118,8 @@ impl Directory {
             for_apps: AssertUnwindSafe::default(),
             tls: AssertUnwindSafe::default(),
             has_remote_listeners: AtomicBool::new(false),
+            tracking: ShardCount::default(),
+            monitoring: ShardCount::default(),
             is_measured: AtomicBool::new(false),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
@@ -225,7 +233,7 @@ impl Directory {
 
     /// Whether some client of this node wants to know which keys change.
     pub fn has_tracking_clients(&self) -> bool {
-        self.shards.iter().any(|shard| shard.metrics.tracking_clients.get() > 0)
+        self.tracking.has_any()
     }
 
     /// Grows with every change of a leader or of the node table: cached views compare it.

@@ -1,7 +1,7 @@
 //! The published status of each shard, and the sums over all shards.
 
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use runtime::{CoreLoad, MeteredThread};
@@ -17,6 +17,7 @@ use crate::request::calls::CallQueue;
 
 /// The status that one shard publishes to the other shards.
 #[derive(Default)]
+#[repr(align(128))] // two shards write to no common cache line
 pub struct ShardFacts {
     /// The shard stops, and no request waits for it.
     pub(crate) owes_nothing: AtomicBool,
@@ -35,6 +36,11 @@ pub struct ShardFacts {
     pub(crate) thread: OnceLock<MeteredThread>,
     /// The load of that thread's core, and the requests of its clients since the last report.
     load: Mutex<(CoreLoad, Traffic)>,
+    recent_load: Mutex<Option<CoreLoad>>,
+    /// The time that its state machines have worked since its load was measured.
+    pub(crate) machine_us: AtomicU64,
+    /// Its connections that have lately sent commands, on a node that can spread them.
+    pub busy_connections: AtomicUsize,
     /// The calls through the library that wait for the shard.
     pub calls: Arc<CallQueue>,
 }
@@ -46,6 +52,15 @@ impl ShardFacts {
 
     pub(crate) fn set_core_load(&self, core: CoreLoad) {
         self.load.lock().unwrap_or_else(PoisonError::into_inner).0 = core;
+    }
+
+    /// The load of its core in the last tenth of a second. `None`: too few connections are busy for that to be measured.
+    pub fn recent_load(&self) -> Option<CoreLoad> {
+        *self.recent_load.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_recent_load(&self, core: Option<CoreLoad>) {
+        *self.recent_load.lock().unwrap_or_else(PoisonError::into_inner) = core;
     }
 
     /// Adds requests of its clients to the next report.
@@ -62,6 +77,28 @@ impl ShardFacts {
     /// Publishes how many keys its groups have.
     pub(crate) fn set_key_counts(&self, counts: Vec<KeyCount>) {
         *self.key_counts.lock().unwrap_or_else(PoisonError::into_inner) = counts;
+    }
+}
+
+/// The number of shards that have some kind of client. It rarely changes, so each turn can read it without a cache miss.
+#[derive(Default)]
+pub struct ShardCount(AtomicUsize);
+
+impl ShardCount {
+    /// Whether any shard has such a client.
+    #[inline]
+    pub fn has_any(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > 0
+    }
+
+    /// Sets a shard's gauge of those clients.
+    pub fn set(&self, gauge: &crate::metrics::Gauge, clients: usize) {
+        match (gauge.get(), clients) {
+            (0, 1..) => _ = self.0.fetch_add(1, Ordering::Relaxed),
+            (1.., 0) => _ = self.0.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
+        gauge.set(clients as u64);
     }
 }
 
@@ -91,13 +128,6 @@ impl ShardTable {
             KeyCount::add(&mut sums, &shard.key_counts.lock().unwrap_or_else(PoisonError::into_inner));
         }
         sums
-    }
-
-    /// Publishes the load of each shard's core since the last call.
-    pub(crate) fn measure_cores(&self, meter: &mut runtime::CoreMeter) {
-        if let Some(threads) = self.iter().map(|shard| shard.thread.get()).collect::<Option<Vec<_>>>() {
-            self.iter().zip(meter.measure(&threads)).for_each(|(shard, core)| shard.set_core_load(core));
-        }
     }
 
     /// Refuses all further calls through the library.

@@ -60,7 +60,8 @@ metrics! {
         monitors: Gauge, "connections in MONITOR";
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
-        resettled_total: Counter, "connections that went to another shard of this node, after groups had split or merged";
+        resettled_total: Counter, "connections that went to another shard of this node";
+        serving_shards: Gauge, "shards that get the connections of the first port; 0 with one shard or with `--redirect moved`";
         commands_total: Counter, "commands that were answered, or will be";
         commands_per_second: Gauge, "commands in the last second";
         error_replies_total: Counter, "error replies of any kind";

@@ -1,24 +1,15 @@
-//! The lane of a request: the requests of one node that keep their order when one of them waits for a lock.
+//! Which [`Lane`] a request is in.
 
-use super::ReplyTo;
-
-/// A short name of a client's connection. Connections may share one. The default is that of all requests without a connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lane(pub(crate) u16);
+use super::{Lane, ReplyTo};
 
 impl Lane {
-    /// That of the steps of transactions, none of which waits behind another request.
-    pub const STEP: Lane = Lane(0x7fff);
-    /// The flag of a request that its client takes back if it [spans](super::Outcome::Spans) groups.
-    const MAY_SPAN: u16 = 0x8000;
-
     pub(crate) fn may_span(self) -> bool {
-        self.0 & Lane::MAY_SPAN != 0
+        matches!(self, Lane::Ordered(_))
     }
 
-    /// The lane without its flag.
+    /// The same lane for all requests of a connection.
     pub(crate) fn name(self) -> Lane {
-        Lane(self.0 & !Lane::MAY_SPAN)
+        if let Lane::Ordered(name) = self { Lane::Connection(name) } else { self }
     }
 }
 
@@ -29,9 +20,9 @@ impl ReplyTo {
         let shard = ticket.origin.map_or(0, |shard| u32::from(shard) + 1);
         let name = 1 + (ticket.socket.slot().wrapping_add(shard * 2053) & 0x3fff) as u16;
         match ticket.is_ordered {
-            _ if ticket.is_step() => Lane::STEP,
-            true => Lane(name | Lane::MAY_SPAN),
-            false => Lane(name),
+            _ if ticket.is_step() => Lane::Step,
+            true => Lane::Ordered(name),
+            false => Lane::Connection(name),
         }
     }
 }

@@ -19,10 +19,9 @@ use raft::{GroupId, NodeId, Time};
 use runtime::SocketId;
 use smallvec::SmallVec;
 
-use crate::base::wire::{Call, CallKind, Topic};
-pub use lane::Lane;
+use crate::base::wire::{Call, CallKind, Forwarder, Topic};
+pub use crate::base::wire::{Lane, Trace};
 pub use machine::call::{CallAnswer, Outcome};
-pub use origin::Trace;
 pub use retry::Retried;
 pub(crate) use retry::Retry;
 pub use ticket::{Form, Purpose, Ticket};
@@ -86,6 +85,18 @@ impl ReplyTo {
     #[inline]
     pub(crate) fn trace(self) -> Trace {
         if let ReplyTo::Peer { trace, .. } = self { trace } else { Trace::default() }
+    }
+
+    /// Whether the request is an [independent](Ticket::is_independent) read.
+    #[inline]
+    pub(crate) fn is_independent(self) -> bool {
+        if let ReplyTo::Client(ticket) = self { ticket.is_independent } else { self.trace().is_independent }
+    }
+
+    /// The node that has confirmed the leader for this read, if one has.
+    #[inline]
+    pub(crate) fn witness(self) -> Option<NodeId> {
+        self.origin().filter(|_| self.trace().forwarder == Forwarder::Witness).map(|(node, _)| node)
     }
 
     /// The outcome of a request that was not applied and whose bytes are gone. The origin of a traced one has them, and tries again.
@@ -214,8 +225,7 @@ impl RequestHead {
             CallKind::Question(_) => Kind::Node,
         };
         let is_speculative = matches!(call.kind, CallKind::SpeculativeRead);
-        let (sequence, trace) =
-            (call.sequence, Trace { term_tag: call.term_tag, awaited: call.awaited, lane: Lane(call.lane) });
+        let Call { sequence, trace, .. } = call;
         let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace, is_speculative };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead {

@@ -15,6 +15,8 @@
 
 use raft::{NodeId, Term};
 
+use crate::base::wire::{Forwarder, Trace};
+
 /// The most bytes of answers in one annex. A longer reply is lost with its leader.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
@@ -27,30 +29,14 @@ const ANSWER_HEAD_BYTES: usize = 12;
 /// The largest request that is traced. It leaves room for an annex, and for what screening adds.
 pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
 
-/// The bit of a tag that has the replicas keep the reply.
-const KEPT: u32 = 1 << 31;
-
-/// What a request says of itself if it is traced. The default is that of any other request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trace {
-    /// The lower 31 bits of the term in which it may be led, and [`KEPT`]. In a term that has 0 there, no request is traced.
-    pub(crate) term_tag: u32,
-    /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
-    pub(crate) awaited: u16,
-    /// Its lane at its origin.
-    pub(crate) lane: super::Lane,
-}
+/// The bits of a term that its tag has.
+const TAG_MASK: u64 = (1 << 31) - 1;
 
 impl Trace {
     /// The trace of a request for `term`, or none.
     pub(crate) fn new(term: Option<Term>, awaited: u16) -> Trace {
-        let tag = |term: Term| u32::try_from(term.0 & u64::from(!KEPT)).expect("masked");
+        let tag = |term: Term| u32::try_from(term.0 & TAG_MASK).expect("masked");
         term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited, ..Trace::default() })
-    }
-
-    /// The same trace for a guest.
-    pub(crate) fn kept(self) -> Trace {
-        Trace { term_tag: self.term_tag | if self.is_traced() { KEPT } else { 0 }, ..self }
     }
 
     #[inline]
@@ -66,7 +52,7 @@ impl Trace {
     /// Whether the request is traced, and may be led only in another term than this.
     #[inline]
     pub(crate) fn is_stale_in(self, term: Term) -> bool {
-        self.is_traced() && self.term_tag & !KEPT != Trace::new(Some(term), 0).term_tag
+        self.is_traced() && self.term_tag != Trace::new(Some(term), 0).term_tag
     }
 }
 
@@ -93,7 +79,9 @@ impl<'a> Origin<'a> {
         out.extend(node.0.to_le_bytes());
         out.extend(sequence.to_le_bytes());
         let bits = u8::try_from(u16::BITS - trace.awaited.leading_zeros()).expect("at most 16");
-        out.push(u8::from(is_decided) | if trace.term_tag & KEPT == 0 { 0 } else { (bits + 1) << 1 });
+        out.push(
+            u8::from(is_decided) | if trace.forwarder != Forwarder::Guest { 0 } else { (bits + 1) << 1 },
+        );
         let in_entry = raft::COMMAND_BYTES_MAX.saturating_sub(raft::annexed_bytes(command_bytes, HEAD_BYTES));
         let mut room = in_entry.min(ANSWER_BYTES_MAX);
         for (sequence, answer) in answers.rev() {

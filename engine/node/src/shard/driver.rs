@@ -27,7 +27,7 @@ use crate::directory::Directory;
 use crate::request::calls::CallQueue;
 use crate::tls::Sockets;
 
-/// The most messages from other threads in one turn. The rest wait, so that sockets are served too.
+/// A turn takes messages from other threads up to this many requests and answers. The rest wait, so that sockets are served too.
 const MESSAGES_PER_TURN_MAX: usize = 4096;
 
 /// The arguments of a shard's thread.
@@ -310,11 +310,17 @@ impl Driver {
     fn handle_messages(&mut self) {
         let Driver { mailbox, messages, ring, sockets, inputs, .. } = self;
         let mut connections = Vec::new();
-        mailbox.drain(MESSAGES_PER_TURN_MAX, |message| match message {
-            ShardMessage::Connection(connection) => connections.push(connection),
-            ShardMessage::Relocated(relocated) => relocated.settle(ring, sockets, inputs),
-            message => messages.push(message),
-        });
+        let mut weight = 0;
+        while weight < MESSAGES_PER_TURN_MAX && !mailbox.is_empty() {
+            mailbox.drain(1, |message| {
+                weight += message.weight();
+                match message {
+                    ShardMessage::Connection(connection) => connections.push(connection),
+                    ShardMessage::Relocated(relocated) => relocated.settle(ring, sockets, inputs),
+                    message => messages.push(message),
+                }
+            });
+        }
         for connection in connections {
             let input = self.accept(self.ring.adopt(connection));
             self.inputs.push(input);

@@ -120,6 +120,11 @@ pub trait Front {
         false
     }
 
+    /// On shard 0: the shards that get the new connections of its port. `None`: those with groups.
+    fn serving_shards(&self) -> Option<&[u16]> {
+        None
+    }
+
     /// Prepares for a planned stop, and returns how long its clients need before that begins.
     fn prepare_stop(&mut self) -> Duration {
         Duration::ZERO

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use runtime::MailboxSender;
 
+use super::parcels::{AnswerParcel, RequestParcel};
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Outcome, RequestHead, Ticket};
 
 /// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
 /// back-pressure.
@@ -23,10 +23,10 @@ pub(crate) enum ShardMessage {
     Connection(OwnedFd),
     /// A client's connection that another shard has served. The driver takes it.
     Relocated(Box<super::relocation::Relocated>),
-    /// A request from another shard for a group of this one.
-    Request { head: RequestHead, bytes: Vec<u8> },
-    /// The answer to a request of this shard's client, from the shard that owns the group.
-    Reply { ticket: Ticket, outcome: Outcome, bytes: Vec<u8> },
+    /// Requests of another shard for groups of this one.
+    Requests(RequestParcel),
+    /// Answers to requests of this shard's front.
+    Answers(AnswerParcel),
     /// A request of another shard's client about this shard's snapshot files.
     Files(FilesRequest),
     /// A message from the front of another shard to this one's.
@@ -45,4 +45,15 @@ pub(crate) enum ShardMessage {
     TakeSnapshots,
     /// Transfer all leaderships, then stop.
     Shutdown,
+}
+
+impl ShardMessage {
+    /// How many requests or answers it is worth.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            ShardMessage::Requests(parcel) => parcel.len(),
+            ShardMessage::Answers(parcel) => parcel.len(),
+            _ => 1,
+        }
+    }
 }

@@ -31,6 +31,7 @@ mod mesh;
 pub(crate) mod message;
 pub(crate) mod opening;
 mod pacer;
+mod parcels;
 pub(crate) mod peers;
 mod receiving;
 mod relocation;
@@ -62,8 +63,8 @@ use crate::directory::checkups::Symptoms;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Ticket, Unanswered};
-use admission::Deferred;
+use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered};
+use admission::{Deferred, FromThreads};
 use background::{Background, Job};
 use calls::Calls;
 use cluster::ClusterDriver;
@@ -251,6 +252,7 @@ impl<D: Disk> Shard<D> {
             self.schedule(true);
         }
         self.turn.pulse.begin_turn();
+        self.turn.count_machine_time(self.turn.now, self.turn.read_clock());
         self.turn.health().does(Doing::Turn);
     }
 
@@ -427,40 +429,45 @@ impl<D: Disk> Shard<D> {
     fn dispatch(&mut self, messages: &mut Vec<ShardMessage>, admits_clients: bool) -> bool {
         self.intake().wake_held();
         let has_input = admits_clients && self.front.gather_input();
-        let mut from_threads: Vec<Request> =
-            messages.drain(..).filter_map(|message| self.handle_message(message)).collect();
-        if self.calls.has_held() {
-            self.calls.release(&self.turn, self.cluster.has_level(&self.turn), &mut from_threads);
-        }
-        let waiting = from_threads.extract_if(.., |request| admission::must_wait(&self.turn, &request.head));
-        self.deferred.requests.extend(waiting);
-        let has_requests = has_input || !from_threads.is_empty();
+        let mut from_threads = FromThreads::default();
+        let has_others = (!messages.is_empty() || self.calls.has_held())
+            && self.take_messages(messages, &mut from_threads);
 
         let Shard { turn, front, log, peers, groups, calls, .. } = self;
         let mut intake = Intake { turn, log, peers, groups };
         // Requests borrow the bytes that they came in, until they are copied into the log's batch.
-        front.offer_requests(&mut |of_clients| match from_threads.is_empty() {
-            true => intake.dispatch(of_clients),
-            false => {
-                let all = from_threads.iter().map(Request::offer).chain(of_clients.iter().copied());
-                intake.dispatch(&all.collect::<Offers<'_>>());
-            }
+        front.offer_requests(&mut |of_clients| match has_others {
+            false => intake.dispatch(of_clients),
+            true => from_threads.offer_with(of_clients, |all| intake.dispatch(all)),
         });
-        from_threads.into_iter().for_each(|request| calls.reuse_buffer(request));
+        if has_others {
+            from_threads.single.drain(..).for_each(|request| calls.reuse_buffer(request));
+        }
+        intake.turn.mesh.flush(); // the other shards work while this turn goes on
         intake.propose_overdue_times();
         self.route_outputs();
         while let Some(request) = self.front.take_store_request() {
             self.route_store_request(request);
         }
         self.with_front(|front, host| front.send_messages(host));
-        has_requests
+        has_input || has_others
     }
 
-    /// Routes a message of another thread. A request for a group is returned.
-    fn handle_message(&mut self, message: ShardMessage) -> Option<Request> {
+    /// Handles the messages of other threads, and collects the requests that this turn admits. Returns whether there are any.
+    fn take_messages(&mut self, messages: &mut Vec<ShardMessage>, requests: &mut FromThreads) -> bool {
+        messages.drain(..).for_each(|message| self.handle_message(message, requests));
+        if self.calls.has_held() {
+            self.calls.release(&self.turn, self.cluster.has_level(&self.turn), &mut requests.single);
+        }
+        self.deferred.take_waiting(&self.turn, requests);
+        !requests.single.is_empty() || !requests.parcels.is_empty()
+    }
+
+    /// Routes a message of another thread. Requests for groups are added to `requests`.
+    fn handle_message(&mut self, message: ShardMessage, requests: &mut FromThreads) {
         let Shard { turn, log, peers, groups, store, cluster, .. } = self;
         match message {
-            ShardMessage::Request { head, bytes } => return Some(Request { head, bytes }),
+            ShardMessage::Requests(parcel) => requests.parcels.push(parcel),
             ShardMessage::Call(Call { files: Some(ask), completer, .. }) => {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
                 self.ask_for_files(FilesRequest::of_library(*ask, reply_to));
@@ -469,10 +476,10 @@ impl<D: Disk> Shard<D> {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
                 self.ask_front(&bytes, reply_to);
             }
-            ShardMessage::Call(call) => return self.calls.take(call),
-            ShardMessage::Reply { ticket, outcome, bytes } => {
-                turn.answers.push_bytes(ReplyTo::Client(ticket), outcome, bytes.into());
-            }
+            ShardMessage::Call(call) => requests.single.extend(self.calls.take(call)),
+            ShardMessage::Answers(parcel) => parcel.unpack(|ticket, outcome, bytes| {
+                turn.answers.push_bytes(ReplyTo::Client(ticket), outcome, bytes)
+            }),
             ShardMessage::Front(message) => {
                 self.with_front(|front, host| front.handle_message(host, message))
             }
@@ -491,7 +498,6 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Shutdown => self.begin_stop(),
             ShardMessage::Connection(_) | ShardMessage::Relocated(_) => {} // the driver takes these
         }
-        None
     }
 
     fn ask_front(&mut self, question: &[u8], reply_to: ReplyTo) {
@@ -564,6 +570,7 @@ impl<D: Disk> Shard<D> {
         turn.directory.shard(turn.shard).beats.record(turn.now, (turn.node(), turn.shard), beat);
         *turn.directory.shard(turn.shard).symptoms() = Symptoms {
             is_stalled: !beat.is_healthy,
+            has_long_work: groups.iter().any(|replica| replica.router.has_seen_work(turn.now)),
             write_time: log.write_time(turn.now),
             unconnected: peers.unconnected().collect(),
         };
@@ -627,6 +634,7 @@ impl<D: Disk> Shard<D> {
         placer.place_leaders(log.is_disk_full(), || cluster.leader_candidates(peers));
         cluster.review(turn, log, peers, groups);
         turn.metrics().record_log(&log.stats());
+        turn.publish_machine_time();
         self.applier().measure();
         self.store.publish_sizes(&self.turn, &self.groups);
         self.with_front(|front, host| front.review(host));
@@ -762,14 +770,7 @@ impl<D: Disk> Shard<D> {
         answers.drain(|to, outcome, bytes| match to {
             ReplyTo::Client(ticket) => match ticket.origin {
                 None => front.handle_answer(ticket, outcome, bytes),
-                Some(shard) => mesh.send(
-                    shard,
-                    ShardMessage::Reply {
-                        ticket: Ticket { origin: None, ..ticket },
-                        outcome,
-                        bytes: bytes.into_owned(),
-                    },
-                ),
+                Some(shard) => mesh.answer(shard, ticket, outcome, bytes),
             },
             ReplyTo::Peer { node, shard, sequence, .. } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => {
@@ -905,13 +906,12 @@ impl<D: Disk> Shard<D> {
     pub(crate) fn shares_connections(&self) -> bool {
         self.turn.shard == 0
             && self.turn.settings.options.redirect == Redirect::Proxy
-            && self.groups.hosts_of_keys() != [0]
+            && self.front.serving_shards().unwrap_or(self.groups.hosts_of_keys()) != [0]
     }
 
-    /// Gives a connection to the next shard that has groups, as any other would pass every request on. One that this shard is to
-    /// serve comes back.
+    /// Gives a connection to the next shard that serves connections. One that this shard is to serve comes back.
     pub(crate) fn share_connection(&mut self, connection: OwnedFd) -> Option<OwnedFd> {
-        self.turn.mesh.share(connection, self.groups.hosts_of_keys())
+        self.turn.mesh.share(connection, self.front.serving_shards().unwrap_or(self.groups.hosts_of_keys()))
     }
 
     /// Sends a message to another shard, in the next turn at the latest.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::{NodeId, Time};
@@ -41,6 +42,8 @@ pub(crate) struct Turn {
     /// Pauses the long work of state machines.
     pub(super) pulse: Pulse,
     clock: Clock,
+    /// The time that state machines have worked since the last review.
+    machine_us: u64,
 
     /// Answers to requests. They are delivered at the end of the turn.
     pub(super) answers: Answers,
@@ -78,6 +81,7 @@ impl Turn {
             free_bytes: u64::MAX,
             pacer,
             clock,
+            machine_us: 0,
             answers: Answers::new(lookups),
             actions: Vec::new(),
             mesh: Mesh::default(),
@@ -117,6 +121,19 @@ impl Turn {
     /// The present time, which is later than [`Turn::now`] by the work done since.
     pub(super) fn read_clock(&self) -> Time {
         (self.clock)()
+    }
+
+    /// Counts a time as work of the state machines, for the balancer.
+    #[inline]
+    pub(super) fn count_machine_time(&mut self, began: Time, ended: Time) {
+        self.machine_us += ended.0.saturating_sub(began.0);
+    }
+
+    pub(super) fn publish_machine_time(&mut self) {
+        self.directory
+            .shard(self.shard)
+            .machine_us
+            .fetch_add(std::mem::take(&mut self.machine_us), Ordering::Relaxed);
     }
 
     /// Asks for a turn no later than `time`.

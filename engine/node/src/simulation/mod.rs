@@ -212,6 +212,7 @@ impl<D: Disk> Node<D> {
     /// Sets what the system would say of the core of a shard.
     pub fn set_core_load(&self, shard: u16, load: runtime::CoreLoad) {
         self.directory.shard(shard).set_core_load(load);
+        self.directory.shard(shard).set_recent_load(Some(load));
     }
 
     /// How long the work of the last visit has taken. It is asked before any other node is visited.

@@ -17,6 +17,7 @@ use crate::base::fatal::Fatal;
 use crate::base::health::Monitor;
 use crate::data_dir::system_random;
 use crate::directory::Directory;
+use crate::directory::metering::Metering;
 use crate::observe::http::Pages;
 use crate::shard::driver::{ShardStart, run};
 use crate::shard::message::ShardMessage;
@@ -200,13 +201,8 @@ fn randomness() -> Result<[u8; 24], StartError> {
 }
 
 fn monitor(directory: &Arc<Directory>) -> Result<Monitor, StartError> {
-    let (watched, mut meter) = (Arc::downgrade(directory), runtime::CoreMeter::default());
-    let measure = move || {
-        let measured = watched
-            .upgrade()
-            .filter(|directory| directory.is_measured.load(std::sync::atomic::Ordering::Relaxed));
-        measured.inspect(|directory| directory.shards.measure_cores(&mut meter));
-    };
+    let (watched, mut metering) = (Arc::downgrade(directory), Metering::default());
+    let measure = move || watched.upgrade().iter().for_each(|directory| metering.measure(directory));
     Monitor::start(directory.shards.iter().map(|shard| Arc::clone(&shard.health)).collect(), measure)
         .map_err(|error| StartError::Settings(format!("no thread to watch the shards: {error}")))
 }

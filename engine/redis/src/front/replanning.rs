@@ -90,15 +90,18 @@ pub fn script_for(group: GroupId, request: &[u8], texts: &mut ScriptTexts) -> Op
                 .to_vec()
         }
         Command::Run(call) if call.is_named("evalsha") || call.is_named("evalsha_ro") => {
-            call_with_text(group, &call, texts).unwrap_or_else(|| request.to_vec())
+            call_with_text(&call, |name| texts.text_for(group, name)).unwrap_or_else(|| request.to_vec())
         }
         _ => return None,
     })
 }
 
-/// The EVAL for an EVALSHA. `None`: the group has the text, or this node has not.
-pub(crate) fn call_with_text(group: GroupId, call: &Call<'_>, texts: &mut ScriptTexts) -> Option<Vec<u8>> {
-    let text = texts.text_for(group, &name_of(call.args.iter().next()?)?)?;
+/// The EVAL for an EVALSHA. `None`: `text_of` has no text for its name.
+pub(crate) fn call_with_text(
+    call: &Call<'_>,
+    text_of: impl FnOnce(&[u8; 40]) -> Option<std::sync::Arc<[u8]>>,
+) -> Option<Vec<u8>> {
+    let text = text_of(&name_of(call.args.iter().next()?)?)?;
     let (number, _) = find(if call.is_named("evalsha") { b"eval" } else { b"eval_ro" })?.work?;
     let args: Vec<&[u8]> = std::iter::once(&text[..]).chain(call.args.iter().skip(1)).collect();
     Some(Command::Run(Call { number, args: List::slice(&args), ..call.clone() }).to_vec())

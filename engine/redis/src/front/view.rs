@@ -131,6 +131,14 @@ pub trait ClusterView {
     fn script_texts(&self) -> Option<MutexGuard<'_, ScriptTexts>> {
         None
     }
+    /// Adds a script to those texts.
+    fn keep_script(&self, text: &[u8]) {
+        self.script_texts().iter_mut().for_each(|texts| texts.keep(text));
+    }
+    /// The text that must go with a script's name to a group. `None`: the group has it, or this node has not.
+    fn script_text_for(&self, group: GroupId, name: &[u8; 40]) -> Option<std::sync::Arc<[u8]>> {
+        self.script_texts()?.text_for(group, name)
+    }
     /// This node's calls, by command.
     fn call_statistics(&self) -> CallStatistics {
         CallStatistics::default()

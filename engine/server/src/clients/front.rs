@@ -12,6 +12,7 @@ use redis::{Broadcast, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::Clients;
+use super::connection::spreading::Directive;
 use super::messaging::broadcasts::Reach;
 use super::messaging::notices::called_node;
 use super::requests::Requests;
@@ -47,6 +48,8 @@ pub(super) enum Message {
     Missed(Time),
     /// The subscriptions of the sender's shard have changed.
     Subscribed,
+    /// Shard 0 has decided where connections go.
+    Relocate(Directive),
 }
 
 impl Clients {
@@ -86,7 +89,7 @@ impl Front for Clients {
     }
 
     fn gather_input(&mut self) -> bool {
-        self.relocation.has_all_input = self.has_leavers();
+        self.relocation.note_input();
         self.gather_arrivals()
     }
 
@@ -96,6 +99,7 @@ impl Front for Clients {
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
+            Message::Relocate(directive) => self.follow_directive(&directive),
             Message::Subscribed => self.messaging.note_subscriptions(),
         }
     }
@@ -127,9 +131,7 @@ impl Front for Clients {
             self.plan(self.connections.now, &parsed, &quoted, &mut requests);
             self.sampler.note(&requests);
             if self.has_groups {
-                if self.relocation.is_on {
-                    self.note_leanings(&requests);
-                }
+                self.note_hosts(&requests);
                 self.order_requests(&mut requests);
             }
             dispatch(&offers(&requests));
@@ -259,6 +261,10 @@ impl Front for Clients {
             || self.messaging.has_more()
             || self.connections.has_output()
             || self.spanning.has_more
+    }
+
+    fn serving_shards(&self) -> Option<&[u16]> {
+        self.relocation.serving()
     }
 
     fn prepare_stop(&mut self) -> Duration {

@@ -1,7 +1,7 @@
 //! What the clients of all shards of a node share.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::ScriptTexts;
@@ -28,7 +28,6 @@ pub(super) struct Shared {
 struct OfShard {
     call_statistics: Mutex<CallStatistics>,
     client_ids: Mutex<BTreeSet<u64>>,
-    busy_clients: AtomicUsize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -63,11 +62,6 @@ impl Shared {
 
     pub(super) fn call_statistics(&self, shard: u16) -> MutexGuard<'_, CallStatistics> {
         lock(&self.shards[usize::from(shard)].call_statistics)
-    }
-
-    /// How many connections of a shard have made requests lately, once groups have split or merged.
-    pub(super) fn busy_clients(&self, shard: u16) -> &AtomicUsize {
-        &self.shards[usize::from(shard)].busy_clients
     }
 
     /// The part of the ids of the open connections that has this one, if it is open.

@@ -17,7 +17,7 @@ use node::base::address::Peer;
 use node::base::io::{Action, ClientData};
 use node::directory::Contact;
 use node::options::Options;
-use node::request::{Kind, Outcome, ReplyTo, RequestHead};
+use node::request::{Kind, Outcome, RequestHead};
 use node::shard::front::{Front, StopAction};
 use node::start::{Config, Prepared, open_data_dir};
 use redis::Broadcast;
@@ -445,7 +445,7 @@ fn clients_without_a_login_are_closed_for_their_bytes_and_not_for_their_number()
 }
 
 fn is_speculative(request: &RequestHead) -> bool {
-    request.reply_to.speculative_source().is_some()
+    request.reply_to.ticket().is_some_and(node::request::Ticket::is_speculative)
 }
 
 #[test]

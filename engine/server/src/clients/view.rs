@@ -1,5 +1,6 @@
 //! The cluster as the clients of one shard see it, made from the node's directory.
 
+use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,7 +23,7 @@ use node::directory::{Contact, Directory, NodeFacts};
 use node::observe::metrics;
 use node::options::{LogLevel, Options};
 use node::shard::settings::ShardSettings;
-use redis::{ClusterView, Leader, Node, Place, Redirect, Session, Statistics};
+use redis::{ClusterView, Leader, Node, Place, RecentScripts, Redirect, Session, Statistics};
 
 /// A `maxmemory` below this has room for no key.
 const SMALLEST_KEY_BYTES: u64 = 32;
@@ -40,6 +41,7 @@ const SHARED_CLIENTS: Feature =
 pub(super) struct View {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
+    scripts: RefCell<RecentScripts>,
     shard: u16,
     redirect: Redirect,
     pub(super) ranges: Ranges,
@@ -66,6 +68,7 @@ impl View {
         shared: Arc<Shared>,
         input_bytes_max: u64,
     ) -> View {
+        let scripts = RecentScripts::of(&shared.script_texts());
         View {
             directory: Arc::clone(&settings.directory),
             shard: settings.shard,
@@ -78,6 +81,7 @@ impl View {
             input_bytes_max,
             memory_bytes: settings.memory_bytes,
             setup: setup_of(&settings.directory.access.valid()),
+            scripts: RefCell::new(scripts),
             shared,
             is_out_of_memory: false,
             options: Arc::clone(&settings.options),
@@ -124,6 +128,16 @@ impl View {
     /// This node's Sentinel port, if it has one.
     pub(super) fn own_sentinel_port(&self) -> Option<u16> {
         self.options.sentinel.as_ref().map(|address| address.port)
+    }
+
+    /// Whether a client at this port has chosen this shard. The port of shard 0 is that of all shards.
+    pub(super) fn is_own_port(&self, port: u16) -> bool {
+        self.shard > 0
+            && self
+                .options
+                .client
+                .as_ref()
+                .is_some_and(|first| first.port.checked_add(self.shard) == Some(port))
     }
 
     /// The number of a client host's seat.
@@ -219,11 +233,11 @@ impl ClusterView for View {
         self.shared.client_ids(id).contains(&id)
     }
 
-    /// Cluster clients ask each node themselves.
     fn has_monitors(&self) -> bool {
-        self.directory.shards.iter().any(|shard| shard.metrics.monitors.get() > 0)
+        self.directory.monitoring.has_any()
     }
 
+    /// Cluster clients ask each node themselves.
     fn shares_clients(&self) -> bool {
         self.redirect == Redirect::Proxy && self.directory.allows(&SHARED_CLIENTS).is_ok()
     }
@@ -245,6 +259,14 @@ impl ClusterView for View {
 
     fn script_texts(&self) -> Option<MutexGuard<'_, redis::ScriptTexts>> {
         Some(self.shared.script_texts())
+    }
+
+    fn keep_script(&self, text: &[u8]) {
+        self.scripts.borrow_mut().keep(text, || self.shared.script_texts());
+    }
+
+    fn script_text_for(&self, group: GroupId, name: &[u8; 40]) -> Option<Arc<[u8]>> {
+        self.scripts.borrow_mut().text_for(group, name, || self.shared.script_texts())
     }
 
     fn call_statistics(&self) -> CallStatistics {

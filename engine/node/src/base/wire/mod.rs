@@ -151,13 +151,48 @@ pub(crate) struct Call {
     /// What is left of its deadline, in microseconds.
     pub(crate) time_left_us: u32,
     pub(crate) bytes: u32,
-    /// With `awaited` and `lane`, its [`crate::request::Trace`].
-    pub(crate) term_tag: u32,
-    pub(crate) awaited: u16,
-    pub(crate) lane: u16,
+    pub(crate) trace: Trace,
     /// Its [`net::ranges::RangeVersion`].
     pub(crate) version: u16,
     pub(crate) kind: CallKind,
+}
+
+/// What a forwarded request says of its origin. It is *traced* if it names a term.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trace {
+    /// The lower 31 bits of the term in which it may be led. In a term that has 0 there, no request is traced.
+    pub(crate) term_tag: u32,
+    /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
+    pub(crate) awaited: u16,
+    pub(crate) lane: Lane,
+    pub(crate) forwarder: Forwarder,
+    /// See [`Ticket::is_independent`](crate::request::Ticket::is_independent).
+    pub(crate) is_independent: bool,
+}
+
+/// The requests of one node that keep their order when one of them waits for a lock. Connections may share a lane.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// That of all requests without a connection.
+    #[default]
+    Node,
+    /// That of a connection, by a short name.
+    Connection(u16),
+    /// The same for a request that its connection can retry as a transaction.
+    Ordered(u16),
+    /// That of the steps of transactions, none of which waits behind another request.
+    Step,
+}
+
+/// The part that the origin of a traced request has in its group.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Forwarder {
+    #[default]
+    Replica,
+    /// Its replica remembers its votes, and was in the named term after this read began. So it confirms the leader for this read.
+    Witness,
+    /// It has no replica, so the replicas keep the reply.
+    Guest,
 }
 
 /// What a [`Call`] asks for. See [`crate::request::Kind`].

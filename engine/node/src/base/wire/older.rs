@@ -7,7 +7,9 @@ use raft::{ENTRY_ALIGN, GroupId, Message};
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Archived, Deserialize, Serialize, rancor};
 
-use super::{Beat, Body, Call, CallKind, IN_MEMORY, Note, Reply, Topic, entries_bytes, read};
+use super::{
+    Beat, Body, Call, CallKind, Forwarder, IN_MEMORY, Lane, Note, Reply, Topic, Trace, entries_bytes, read,
+};
 
 /// The most that a question grows by its prefix.
 pub(crate) const QUESTION_GROWTH: usize = ENTRY_ALIGN;
@@ -40,6 +42,11 @@ const SPECULATIVE: u64 = 1 << 63;
 const PIECE: u8 = 0x80;
 /// The outcome of a last reply that answers nothing, and has its sender's wall time as its sequence number.
 const TIME: u8 = 0x81;
+/// The bit of a term's tag that marks the request of a guest.
+const GUEST: u32 = 1 << 31;
+/// The lane of steps, and the bit of an ordered one.
+const STEP: u16 = 0x7fff;
+const ORDERED: u16 = 0x8000;
 
 #[derive(Archive, Serialize)]
 struct OlderBody {
@@ -75,8 +82,8 @@ const _: () = assert!(size_of::<Archived<Beat>>() == 16, "older frames share thi
 pub(crate) fn write(body: &Body, out: Vec<u8>, requests: &mut Vec<u8>) -> Vec<u8> {
     let (mut calls, mut written, mut at) =
         (Vec::with_capacity(body.calls.len()), Vec::with_capacity(requests.len()), 0);
-    for &Call { sequence, group, time_left_us, bytes, term_tag, awaited, lane, version, kind } in &body.calls
-    {
+    for &Call { sequence, group, time_left_us, bytes, trace, version, kind } in &body.calls {
+        let (term_tag, awaited, lane) = numbers_of(trace);
         let start = written.len();
         let (kind, sequence) = match kind {
             CallKind::Write => (WRITE, sequence),
@@ -177,6 +184,17 @@ impl<'f> Translated<'f> {
     }
 }
 
+/// A trace as the fields `term_tag`, `awaited` and `lane`.
+fn numbers_of(Trace { term_tag, awaited, lane, forwarder, .. }: Trace) -> (u32, u16, u16) {
+    let lane = match lane {
+        Lane::Node => 0,
+        Lane::Connection(name) => name,
+        Lane::Ordered(name) => name | ORDERED,
+        Lane::Step => STEP,
+    };
+    (term_tag | if forwarder == Forwarder::Guest { GUEST } else { 0 }, awaited, lane)
+}
+
 impl OlderCall {
     /// The call, and its bytes without a prefix.
     fn translate<'b>(&self, request: &'b [u8]) -> Option<(Call, &'b [u8])> {
@@ -193,7 +211,15 @@ impl OlderCall {
             _ => return None,
         };
         let (sequence, bytes) = (sequence & !SPECULATIVE, u32::try_from(request.len()).ok()?);
-        Some((Call { sequence, group, time_left_us, bytes, term_tag, awaited, lane, version, kind }, request))
+        let lane = match lane {
+            0 => Lane::Node,
+            STEP => Lane::Step,
+            ORDERED.. => Lane::Ordered(lane - ORDERED),
+            _ => Lane::Connection(lane),
+        };
+        let forwarder = if term_tag & GUEST == 0 { Forwarder::Replica } else { Forwarder::Guest };
+        let trace = Trace { term_tag: term_tag & !GUEST, awaited, lane, forwarder, is_independent: false };
+        Some((Call { sequence, group, time_left_us, bytes, trace, version, kind }, request))
     }
 }
 
@@ -223,7 +249,12 @@ mod tests {
                     sequence: number.into(),
                     kind,
                     bytes: length,
-                    lane: 4,
+                    trace: Trace {
+                        term_tag: 9,
+                        lane: Lane::Ordered(4),
+                        forwarder: Forwarder::Guest,
+                        ..Trace::default()
+                    },
                     version: 5,
                     ..Call::default()
                 });

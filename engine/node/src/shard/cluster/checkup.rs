@@ -98,7 +98,9 @@ impl Examiner {
     fn examine(&mut self, turn: &Turn, peers: &Peers, checkups: &Checkups) -> Fitness {
         let is_stalled = turn.directory.shards.iter().any(|shard| shard.symptoms().is_stalled);
         self.stalled_reviews = if is_stalled { self.stalled_reviews.saturating_add(1) } else { 0 };
-        self.slow_reviews = if self.is_slow(checkups) { self.slow_reviews.saturating_add(1) } else { 0 };
+        let has_long_work = turn.directory.shards.iter().any(|shard| shard.symptoms().has_long_work);
+        self.slow_reviews =
+            if self.is_slow(checkups, has_long_work) { self.slow_reviews.saturating_add(1) } else { 0 };
         let found = self
             .find_cut(turn, peers, checkups)
             .or_else(|| (self.slow_reviews >= SLOW_AFTER).then_some(Fitness::Slow));
@@ -134,10 +136,12 @@ impl Examiner {
             .map(|(node, _)| Fitness::CutFrom(node))
     }
 
-    /// Whether this node is slow. Leading can be the cause, so none becomes slow under much load or beside another slow one.
-    fn is_slow(&self, checkups: &Checkups) -> bool {
+    /// Whether this node is slow. Leading can be the cause, so none becomes slow under much load, during long work, or beside another slow one.
+    fn is_slow(&self, checkups: &Checkups, has_long_work: bool) -> bool {
         let QuorumTimes { trip_us, write_us, is_loaded } = self.times;
-        let may_begin = || !is_loaded && checkups.of_heard().all(|other| other.fitness != Fitness::Slow);
+        let may_begin = || {
+            !is_loaded && !has_long_work && checkups.of_heard().all(|other| other.fitness != Fitness::Slow)
+        };
         trip_us
             .into_iter()
             .chain(write_us)

@@ -129,7 +129,7 @@ impl Outbox {
         &mut self,
         kind: CallKind,
         head: RequestHead,
-        Trace { term_tag, awaited, lane }: Trace,
+        trace: Trace,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
@@ -146,13 +146,11 @@ impl Outbox {
         let number = self.next_sequence();
         let call = Call {
             group: head.group,
-            term_tag,
+            trace,
             sequence: number,
             kind,
-            awaited,
             time_left_us: 0,
             bytes: call_bytes,
-            lane: lane.0,
             version: head.version.0,
         };
         let start = self.call_bytes.len();

@@ -117,7 +117,10 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
     );
     exchange(&mut ends);
     let (call, range) = ends[1].calls.remove(0);
-    assert_eq!((range.len(), call.time_left_us, call.term_tag, call.awaited), (7, 2_000_000, 5, 3));
+    assert_eq!(
+        (range.len(), call.time_left_us, call.trace.term_tag, call.trace.awaited),
+        (7, 2_000_000, 5, 3)
+    );
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
     let (sequence, outcome, _) = ends[0].replies.remove(0);

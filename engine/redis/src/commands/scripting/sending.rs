@@ -23,7 +23,7 @@ use crate::spec::Flag;
 
 /// EVAL and EVAL_RO.
 pub(super) fn by_text<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    keep(ask.view, ask.args[1]);
+    ask.view.keep_script(ask.args[1]);
     eval(ask)
 }
 
@@ -32,8 +32,8 @@ pub(super) fn by_name<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let view = ask.view;
     let plan = eval(ask);
     let Plan::One(Request { group, command: Command::Run(call), .. }) = &plan else { return plan };
-    let texts = view.script_texts().filter(|_| *group != ACROSS);
-    let Some(bytes) = texts.and_then(|mut texts| call_with_text(*group, call, &mut texts)) else {
+    let text_of = |name: &_| (*group != ACROSS).then(|| view.script_text_for(*group, name))?;
+    let Some(bytes) = call_with_text(call, text_of) else {
         return plan;
     };
     Plan::Ask(Asked { group: *group, way: Way::Run, bytes }, Gather::only())
@@ -44,10 +44,6 @@ fn with_text(row: &Row) -> &'static [u8] {
     if row.name == "evalsha" { b"eval" } else { b"eval_ro" }
 }
 
-fn keep(view: &dyn ClusterView, text: &[u8]) {
-    view.script_texts().iter_mut().for_each(|texts| texts.keep(text));
-}
-
 fn is_stored(view: &dyn ClusterView) -> bool {
     STORED.allowed_at(view.level()).is_ok()
 }
@@ -56,7 +52,7 @@ fn is_stored(view: &dyn ClusterView) -> bool {
 fn follow(script: &Script<'_>, session: &mut Session, view: &dyn ClusterView) {
     match script {
         Script::Load(text) if !is_stored(view) || view.ranges().all().any(|group| view.is_down(group)) => {
-            keep(view, text)
+            view.keep_script(text)
         }
         Script::Flush => {
             view.script_texts().iter_mut().for_each(|texts| texts.flush());
@@ -131,15 +127,15 @@ pub(crate) fn prepare_transaction(
             continue;
         }
         match row.full_name {
-            "eval" | "eval_ro" => keep(view, args[1]),
+            "eval" | "eval_ro" => view.keep_script(args[1]),
             "evalsha" | "evalsha_ro" => {
-                let (Some(sha), Some(mut texts)) = (name_of(args[1]), view.script_texts()) else { continue };
+                let Some(sha) = name_of(args[1]) else { continue };
                 // Its leader may lack it, and would carry out the other commands.
-                if !is_stored(view) && !texts.has(&sha) {
+                if !is_stored(view) && view.script_texts().is_some_and(|mut texts| !texts.has(&sha)) {
                     return Err(format!("{NO_SCRIPT} Nothing of the transaction was applied."));
                 }
                 let group = view.group_of(row.keys.of(&args).next().map_or(0, key_slot));
-                if let Some(text) = texts.text_for(group, &sha).filter(|_| sent.insert(sha)) {
+                if let Some(text) = view.script_text_for(group, &sha).filter(|_| sent.insert(sha)) {
                     (words[0], words[1]) = (with_text(row).to_vec(), text.to_vec());
                 }
             }

@@ -37,7 +37,7 @@ use json::Settings;
 use machine::{Machine, Role};
 use numbers::general;
 pub(crate) use source::{Flags, Source};
-pub use texts::ScriptTexts;
+pub use texts::{RecentScripts, ScriptTexts};
 
 /// What Lua says when an allocation fails.
 const NO_MEMORY: &str = "not enough memory";

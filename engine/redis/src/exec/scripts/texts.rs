@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::MutexGuard;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft::GroupId;
 
@@ -22,6 +24,68 @@ pub struct ScriptTexts {
     stored: HashMap<GroupId, StoredScripts>,
     /// The group whose scripts have changed last.
     newest: Option<GroupId>,
+    /// Counts its changes, for the [`RecentScripts`] of the shards.
+    version: Arc<AtomicU64>,
+}
+
+/// What one shard has asked the node's [`ScriptTexts`] since their last change. A repeated call thus takes no lock.
+#[derive(Debug)]
+pub struct RecentScripts {
+    version: Arc<AtomicU64>,
+    seen_version: u64,
+    kept: foldhash::HashSet<Box<[u8]>>,
+    texts: foldhash::HashMap<(GroupId, Sha), Option<Arc<[u8]>>>,
+    /// About the memory of both.
+    bytes: usize,
+}
+
+impl RecentScripts {
+    /// It begins anew beyond this many bytes.
+    const BYTES_MAX: usize = 1 << 20;
+    const ENTRY_BYTES: usize = 64;
+
+    /// An empty one for these texts.
+    pub fn of(texts: &ScriptTexts) -> RecentScripts {
+        RecentScripts {
+            version: Arc::clone(&texts.version),
+            seen_version: 0,
+            kept: Default::default(),
+            texts: Default::default(),
+            bytes: 0,
+        }
+    }
+
+    fn forget_outdated(&mut self) {
+        let version = self.version.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.seen_version, version) != version || self.bytes > Self::BYTES_MAX {
+            (self.kept, self.texts, self.bytes) = Default::default();
+        }
+    }
+
+    /// Has the node keep a script.
+    pub fn keep<'t>(&mut self, text: &[u8], lock: impl FnOnce() -> MutexGuard<'t, ScriptTexts>) {
+        self.forget_outdated();
+        if !self.kept.contains(text) {
+            lock().keep(text);
+            self.bytes += Self::ENTRY_BYTES + text.len();
+            self.kept.extend((self.bytes <= Self::BYTES_MAX).then(|| text.into()));
+        }
+    }
+
+    /// The text that must go with a call to a group, if one must.
+    pub fn text_for<'t>(
+        &mut self,
+        group: GroupId,
+        sha: &Sha,
+        lock: impl FnOnce() -> MutexGuard<'t, ScriptTexts>,
+    ) -> Option<Arc<[u8]>> {
+        self.forget_outdated();
+        let ask = || {
+            self.bytes += Self::ENTRY_BYTES;
+            lock().text_for(group, sha)
+        };
+        self.texts.entry((group, *sha)).or_insert_with(ask).clone()
+    }
 }
 
 impl ScriptTexts {
@@ -29,10 +93,12 @@ impl ScriptTexts {
     pub fn note_stored(&mut self, group: GroupId, scripts: StoredScripts) {
         self.stored.insert(group, scripts);
         self.newest = Some(group);
+        self.note_change();
     }
 
     /// Keeps the scripts that only one group may have, as its keys go to another. A guest knows only their names.
     pub fn keep_stored(&mut self, group: GroupId) {
+        self.note_change();
         let Some(stored) = self.stored.get(&group) else { return };
         for (sha, (origin, text)) in stored.names().filter_map(|sha| Some((sha, stored.get(sha)?))) {
             if origin != Origin::Loaded && !text.is_empty() && !self.texts.contains(sha) {
@@ -53,7 +119,12 @@ impl ScriptTexts {
 
     /// Forgets all, for SCRIPT FLUSH.
     pub fn flush(&mut self) {
-        *self = ScriptTexts::default();
+        *self = ScriptTexts { version: Arc::clone(&self.version), ..ScriptTexts::default() };
+        self.note_change();
+    }
+
+    fn note_change(&self) {
+        self.version.fetch_add(1, Ordering::Relaxed);
     }
 
     /// How many scripts there are, with those of SCRIPT LOAD, which all groups have alike.
@@ -72,6 +143,7 @@ impl ScriptTexts {
         let sha = self.texts.name_of(text, |kept| kept);
         if !self.has(&sha) {
             self.texts.insert(sha, text.into(), text.len());
+            self.note_change();
         }
     }
 

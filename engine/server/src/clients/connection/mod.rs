@@ -9,6 +9,7 @@ pub(super) mod limits;
 pub(super) mod relocation;
 pub(super) mod replies;
 pub(super) mod speculative;
+pub(super) mod spreading;
 pub(super) mod table;
 pub(super) mod timings;
 pub(super) mod unauthenticated;
@@ -223,9 +224,11 @@ pub(crate) struct Connection {
     pub(crate) mixes_commands: bool,
     pub(crate) written: WrittenGroups,
     pub(crate) watches: Watches,
-    pub(crate) leaning: self::relocation::Leaning,
+    pub(crate) affinity: self::relocation::Affinity,
     /// The replies before this number are of commands that were planned by an earlier table of groups.
     outdated_before: u64,
+    /// The reply behind its newest independent read, unless a read has been repeated since.
+    independent_before: Option<u64>,
     /// Replies that are put together from several answers, by reply number.
     pub(crate) gathering: Vec<(u64, Gather)>,
     /// The numbers of the replies that CLIENT REPLY has turned off.
@@ -290,8 +293,9 @@ impl Connection {
             mixes_commands: false,
             written: WrittenGroups::default(),
             watches: Watches::default(),
-            leaning: Default::default(),
+            affinity: Default::default(),
             outdated_before: 0,
+            independent_before: None,
             gathering: Vec::new(),
             unwanted: Vec::new(),
             broadcasts: VecDeque::new(),
@@ -347,6 +351,14 @@ impl Connection {
         self.replies.first() < self.outdated_before
     }
 
+    /// Notes that its newest reply is that of a plain read, and returns whether only independent reads are open before it.
+    #[inline]
+    pub(crate) fn note_read(&mut self, reply: u64) -> bool {
+        let is_independent = self.independent_before == Some(reply) || self.replies.first() == reply;
+        self.independent_before = is_independent.then_some(reply + 1);
+        is_independent || runtime::mutant!("read.passes_own_write")
+    }
+
     /// Keeps a speculative read, to repeat it as a firm one.
     pub(crate) fn read_speculatively(&mut self, reply: u64, form: Form, request: &Request<'_>) {
         self.awaits_reads = false;
@@ -383,6 +395,7 @@ impl Connection {
         self.speculative.settle(&mut self.replies);
         let mut repetitions = Vec::new();
         if self.speculative.is_repeating() {
+            self.independent_before = None;
             // Replies that wait behind the front one must not keep it from being asked for.
             let window = match self.unread_bytes() {
                 0..=UNREAD_PAUSE_BYTES => self.pace.unanswered_max().min(firm_max),
@@ -494,7 +507,7 @@ impl Connection {
             || self.suspended.is_some()
             || self.watches.holds_commands(&self.replies)
             || self.is_outdated()
-            || self.leaning.leaves_for.is_some()
+            || self.affinity.leaves_for.is_some()
             || self.unread_bytes() > UNREAD_PAUSE_BYTES
         {
             return Room { requests: 0, bytes };

@@ -1,7 +1,5 @@
-//! Connections that go to another shard once groups have split or merged. A shard does much of its work for its connections, so a
-//! split alone would leave most of it where it was.
+//! Connections that go to another shard: to the host of their group, or where [`super::spreading`] wants them.
 //!
-//! A busy connection goes to the shard that has the groups of all its recent requests. Those without such a shard are evened out.
 //! A connection that leaves takes no further command, and goes when its replies are sent. Its client notices nothing.
 
 use std::any::Any;
@@ -14,44 +12,74 @@ use redis::spanning::ACROSS;
 use runtime::SocketId;
 
 use super::input::InputBuffer;
+use super::spreading::{Directive, ShardLoad, Spreading};
 use super::{Connection, Usage, WrittenGroups};
 use crate::clients::Clients;
+use crate::clients::front::Message;
 use crate::clients::requests::Requests;
 use node::base::io::Action;
 use node::request::RequestHead;
 use node::shard::front::Host;
 
-/// The turns with requests by which a connection is judged.
+/// A connection has a host after this many turns in a row with requests for that shard alone.
 const TURNS_MIN: u8 = 32;
-/// The busy connections are counted at this interval. A connection goes once in it at most.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// A connection is busy for this long after a command.
+const BUSY_FOR: Duration = Duration::from_millis(250);
+/// A connection stays at least this long at one host before it goes to another.
+const STAY_MIN: Duration = Duration::from_secs(1);
 
-/// Where the requests of one connection go.
+/// Where one connection belongs.
 #[derive(Default)]
-pub(crate) struct Leaning {
+pub(crate) struct Affinity {
     /// The shard of all requests of its last turn, and for how many turns in a row it has been that one.
     shard: Option<u16>,
     in_a_row: u8,
-    /// Its turns with requests since it came, and since the last count.
-    turns: u8,
-    is_busy: bool,
-    /// It was here at the last count.
-    may_go: bool,
+    /// The number of its next reply at the last review, and until when it counts as busy.
+    next_reply: u64,
+    busy_until: Time,
+    stays_until: Time,
     /// The shard to which it is about to go.
-    pub(crate) leaves_for: Option<u16>,
+    pub(super) leaves_for: Option<u16>,
+}
+
+/// What a shard does with its connections.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Rule {
+    /// All groups are on one shard, where they go.
+    #[default]
+    OneHost,
+    /// Each goes to the shard of its requests.
+    SeveralHosts,
+    /// Shard 0 moves them.
+    Spread,
 }
 
 /// A shard's part in it.
 #[derive(Default)]
 pub(crate) struct Relocation {
-    /// Some connection may be better served by another shard.
-    pub(crate) is_on: bool,
-    counts_at: Time,
-    /// The shard with groups that has the fewest busy connections, and how many of this one's may still go there.
-    spare: (u16, usize),
+    rule: Rule,
+    spreading: Spreading,
     leavers: Vec<SocketId>,
     /// This turn has taken all input of the clients.
-    pub(crate) has_all_input: bool,
+    has_all_input: bool,
+}
+
+impl Relocation {
+    /// On shard 0: the shards that serve while the connections are spread.
+    pub(crate) fn serving(&self) -> Option<&[u16]> {
+        self.spreading.serving()
+    }
+
+    /// Notes that this turn takes all input of the clients.
+    #[inline]
+    pub(crate) fn note_input(&mut self) {
+        self.has_all_input = !self.leavers.is_empty();
+    }
+
+    fn send(&mut self, client: &mut Connection, to: u16) {
+        client.affinity.leaves_for = Some(to);
+        self.leavers.push(client.socket);
+    }
 }
 
 /// What a connection takes along.
@@ -73,63 +101,103 @@ impl Connection {
             && !self.is_redirect_target
             && !is_ending
     }
+
+    /// Whether it is busy, and could begin to leave.
+    fn is_movable(&self, now: Time) -> bool {
+        now < self.affinity.busy_until && self.affinity.leaves_for.is_none() && self.can_relocate()
+    }
 }
 
 impl Clients {
-    /// Counts the busy connections, and finds the shard that should have some of them.
-    pub(crate) fn review_relocation(&mut self, host: &Host<'_>) {
-        let (hosts, now, shared) = (host.hosts_of_keys(), self.connections.now, &self.shared);
-        let own = &mut self.relocation;
-        own.is_on = self.connections.table.version > 0
-            && self.view.is_proxy()
-            && hosts != [self.shard]
-            && !self.connections.service.is_stopping;
-        if !own.is_on || now < own.counts_at {
+    /// Counts the busy connections, and has those leave that belong elsewhere. A client that has chosen this shard's port stays.
+    pub(crate) fn review_relocation(&mut self, host: &mut Host<'_>) {
+        let (hosts, now, own) = (host.hosts_of_keys(), self.connections.now, &mut self.relocation);
+        if self.directory.placement.shards == 1
+            || hosts.is_empty()
+            || !self.view.is_proxy()
+            || self.connections.service.is_stopping
+        {
             return;
         }
-        own.counts_at = now + INTERVAL;
-        let mut busy = 0;
-        for Connection { leaning, .. } in self.connections.iter_mut() {
-            busy += usize::from(std::mem::take(&mut leaning.is_busy));
-            leaning.may_go = true;
+        if own.rule != Rule::Spread {
+            own.rule = if hosts.len() == 1 { Rule::OneHost } else { Rule::SeveralHosts };
         }
-        shared.busy_clients(self.shard).store(busy, Relaxed);
-        let fewest = hosts.iter().map(|shard| (shared.busy_clients(*shard).load(Relaxed), *shard)).min();
-        own.spare = fewest.map_or((self.shard, 0), |(theirs, shard)| {
-            (
-                shard,
-                if hosts.contains(&self.shard) {
-                    busy.saturating_sub(theirs) / 2
-                } else {
-                    busy.div_ceil(hosts.len())
-                },
-            )
-        });
+        let mut busy = 0;
+        for client in self
+            .connections
+            .iter_mut()
+            .filter(|client| !self.view.is_own_port(client.session.local_address.port()))
+        {
+            let affinity = &mut client.affinity;
+            if std::mem::replace(&mut affinity.next_reply, client.replies.next()) != client.replies.next() {
+                affinity.busy_until = now + BUSY_FOR;
+            }
+            busy += usize::from(now < affinity.busy_until);
+            let home = match own.rule {
+                Rule::Spread => None,
+                _ if !hosts.contains(&self.shard) => Some(hosts[busy % hosts.len()]),
+                Rule::OneHost => None,
+                Rule::SeveralHosts => affinity.shard.filter(|shard| {
+                    affinity.in_a_row >= TURNS_MIN && now >= affinity.stays_until && hosts.contains(shard)
+                }),
+            };
+            if let Some(home) = home.filter(|home| *home != self.shard && client.is_movable(now)) {
+                own.send(client, home);
+            }
+        }
+        self.directory.shard(self.shard).busy_connections.store(busy, Relaxed);
+        if self.shard == 0 {
+            self.review_spreading(host);
+        }
     }
 
-    /// Notes where the requests of a turn go, and has the connections leave that belong elsewhere.
-    pub(crate) fn note_leanings(&mut self, requests: &Requests<'_>) {
+    fn review_spreading(&mut self, host: &mut Host<'_>) {
+        let loads = Vec::from_iter(self.directory.shards.iter().map(|shard| ShardLoad {
+            core: shard.recent_load().unwrap_or_default(),
+            connections: shard.busy_connections.load(Relaxed),
+        }));
+        if let Some(directive) = self.relocation.spreading.review(host.hosts_of_keys(), &loads) {
+            tracing::debug!(?directive, ?loads, "connections change their shards");
+            host.other_shards().for_each(|shard| host.send(shard, Message::Relocate(directive.clone())));
+            self.follow_directive(&directive);
+        }
+        let serving = self.relocation.serving().unwrap_or(host.hosts_of_keys());
+        self.connections.metrics().serving_shards.set(serving.len() as u64);
+    }
+
+    /// Does this shard's part of what shard 0 has decided.
+    pub(crate) fn follow_directive(&mut self, directive: &Directive) {
+        let (now, own) = (self.connections.now, &mut self.relocation);
+        let Directive::Spread(transfers) = directive else { return own.rule = Rule::default() };
+        own.rule = Rule::Spread;
+        let targets = transfers
+            .iter()
+            .filter(|it| it.from == self.shard)
+            .flat_map(|it| std::iter::repeat_n(it.to, it.count));
+        // Those that still wait for their replies were counted here.
+        for (to, client) in targets
+            .skip(own.leavers.len())
+            .zip(self.connections.iter_mut().filter(|client| client.is_movable(now)))
+        {
+            own.send(client, to);
+        }
+    }
+
+    /// Notes to which shards the requests of a turn go.
+    pub(crate) fn note_hosts(&mut self, requests: &Requests<'_>) {
+        if self.relocation.rule != Rule::SeveralHosts {
+            return;
+        }
         let socket_of = |head: &RequestHead| head.reply_to.ticket().map(|ticket| ticket.socket);
         for run in requests.chunk_by(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
             let Some(index) = socket_of(&run[0].0).and_then(|socket| self.connections.find(socket)) else {
                 continue;
             };
-            let (client, group, own) = (&mut self.connections[index], run[0].0.group, &mut self.relocation);
+            let (affinity, group) = (&mut self.connections[index].affinity, run[0].0.group);
             let is_for_one = group != ACROSS && run.iter().all(|(head, _)| head.group == group);
-            let (shard, leaning) =
-                (is_for_one.then(|| self.directory.placement.shard_of(group)), &mut client.leaning);
-            leaning.in_a_row = if shard == leaning.shard { leaning.in_a_row.saturating_add(1) } else { 1 };
-            (leaning.shard, leaning.turns, leaning.is_busy) = (shard, leaning.turns.saturating_add(1), true);
-            let home = shard.filter(|_| leaning.in_a_row >= TURNS_MIN);
-            let to = home.or((own.spare.1 > 0).then_some(own.spare.0)).filter(|to| *to != self.shard);
-            if let Some(to) =
-                to.filter(|_| leaning.may_go && leaning.turns >= TURNS_MIN && leaning.leaves_for.is_none())
-                && client.can_relocate()
-            {
-                own.spare.1 -= usize::from(home.is_none());
-                client.leaning.leaves_for = Some(to);
-                own.leavers.push(client.socket);
-            }
+            let shard = is_for_one.then(|| self.directory.placement.shard_of(group));
+            affinity.in_a_row = if shard == affinity.shard { affinity.in_a_row.saturating_add(1) } else { 1 };
+            affinity.shard = shard;
         }
     }
 
@@ -145,19 +213,20 @@ impl Clients {
         if !std::mem::take(&mut self.relocation.has_all_input) {
             return;
         }
+        let is_stopping = self.connections.service.is_stopping;
         for socket in std::mem::take(&mut self.relocation.leavers) {
             let Some(index) = self.connections.find(socket) else { continue };
             let client = &mut self.connections[index];
             let has_open = !client.has_sent_all() && !runtime::mutant!("relocation.leaves_replies")
                 || client.carried.bytes() > 0
                 || client.watches.has_ended();
-            match client.leaning.leaves_for.filter(|_| client.can_relocate() && self.relocation.is_on) {
+            match client.affinity.leaves_for.filter(|_| client.can_relocate() && !is_stopping) {
                 Some(_) if has_open || self.spanning.order.has_requests(socket) => {
                     self.relocation.leavers.push(socket)
                 }
                 Some(shard) => self.send_off(index, shard, actions),
                 None => {
-                    client.leaning = Leaning::default();
+                    client.affinity.leaves_for = None;
                     self.connections.touch(index);
                 }
             }
@@ -170,7 +239,6 @@ impl Clients {
         self.usage.replace(client.counted, Usage::default());
         self.connections.publish_count();
         self.connections.metrics().resettled_total.add(1);
-        self.shared.busy_clients(shard).fetch_add(1, Relaxed);
         let Connection { socket, session, parser, input, written, connected_at, .. } = *client;
         actions.push(Action::Relocate {
             socket,
@@ -186,6 +254,8 @@ impl Clients {
         let mut client = Box::new(Connection::new(self.connections.now, socket, session));
         (client.parser, client.input, client.written, client.connected_at) =
             (parser, input, written, connected_at);
+        (client.affinity.busy_until, client.affinity.stays_until) =
+            (self.connections.now + BUSY_FOR, self.connections.now + STAY_MIN);
         let is_allowed = client.session.follow(redis::ClusterView::setup(&self.view))
             && !self.connections.service.is_draining;
         let index = self.connections.insert(client);

@@ -24,7 +24,7 @@ use redis::{Broadcast, ClientsAsk, Way, to_proto};
 /// The connections of a shard. Each has an index, which is reused after it closes.
 pub(crate) struct Connections {
     shard: u16,
-    directory: Arc<Directory>,
+    pub(crate) directory: Arc<Directory>,
     shared: Arc<Shared>,
     /// When this turn began.
     pub(crate) now: Time,

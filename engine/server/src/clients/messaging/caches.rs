@@ -52,7 +52,7 @@ impl Caches {
 
     fn publish(&self, connections: &Connections) {
         let metrics = connections.metrics();
-        metrics.tracking_clients.set(self.indexes.len() as u64);
+        connections.directory.tracking.set(&metrics.tracking_clients, self.indexes.len());
         metrics.tracked_keys.set(self.keys);
         metrics.tracked_reads.set(self.read.len() as u64);
         metrics.tracked_prefixes.set(self.prefixes);

@@ -23,7 +23,7 @@ impl Monitors {
     pub(crate) fn set(&mut self, connections: &Connections, index: usize, is_monitor: bool) {
         let has_changed = if is_monitor { self.indexes.insert(index) } else { self.indexes.remove(&index) };
         if has_changed {
-            connections.metrics().monitors.set(self.indexes.len() as u64);
+            connections.directory.monitoring.set(&connections.metrics().monitors, self.indexes.len());
         }
     }
 

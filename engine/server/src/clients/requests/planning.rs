@@ -374,7 +374,12 @@ fn reserve_answer(
         client.read_speculatively(reply, form, request);
     }
     let purpose = if is_speculative { Purpose::Speculative(form) } else { Purpose::Whole(form) };
-    ReplyTo::Client(Ticket::new(client.socket, reply, purpose))
+    let is_plain_read = matches!(request.way(), Way::Read)
+        && !matches!(request.command, Command::Watch { .. } | Command::WatchMore { .. });
+    ReplyTo::Client(Ticket {
+        is_independent: is_plain_read && client.note_read(reply),
+        ..Ticket::new(client.socket, reply, purpose)
+    })
 }
 
 #[inline]

@@ -196,6 +196,7 @@ impl<D: Disk> Applier<'_, D> {
             }
         }
         metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));
+        self.turn.count_machine_time(began, now);
     }
 
     /// Notes the time of a replica's log, and when its next time entry is due.

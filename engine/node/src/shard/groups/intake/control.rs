@@ -132,7 +132,7 @@ impl<D: Disk> Intake<'_, D> {
         let head = RequestHead::own(GroupId(0), self.turn.now + OWN_DEADLINE);
         match self.turn.shard {
             0 => self.offer_one((&head, &command.encode())),
-            _ => _ = self.turn.mesh.ask(0, head, command.encode()),
+            _ => _ = self.turn.mesh.ask(0, (&head, &command.encode())),
         }
     }
 }

@@ -111,7 +111,7 @@ impl<D: Disk> Intake<'_, D> {
         let unlogged_before = replica.decisions.unlogged.len();
         for (at, (head, body)) in requests.iter().enumerate() {
             if head.kind == Kind::Read {
-                only_read.push(None);
+                only_read.extend((!head.reply_to.is_independent()).then_some(None));
                 commands.push((**head, encoded(*body)));
                 continue;
             }
@@ -167,7 +167,7 @@ impl Replica {
     }
 
     /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
-    fn decision(&mut self, turn: &Turn, unix_ms: u64, requests: &[Offer<'_>]) -> Option<Decision> {
+    fn decision(&mut self, turn: &mut Turn, unix_ms: u64, requests: &[Offer<'_>]) -> Option<Decision> {
         let commands: Vec<_> = requests
             .iter()
             .filter(|(head, _)| head.kind != Kind::Read)
@@ -195,6 +195,7 @@ impl Replica {
         }
         let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
         turn.health().does(doing);
+        let began = turn.read_clock();
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
             let decide = || {
@@ -221,6 +222,7 @@ impl Replica {
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })
         });
         turn.health().does(Doing::Turn);
+        turn.count_machine_time(began, turn.read_clock());
         match ended? {
             Ended::Decided(decision) => Some(decision),
             _ => unreachable!("the task above decides"),

@@ -102,7 +102,7 @@ impl<D: Disk> Intake<'_, D> {
         let version = replica.range_version;
         let mut is_free = |&(head, body): &Offer<'_>| {
             let lane = head.reply_to.lane();
-            lane != Lane::STEP
+            lane != Lane::Step
                 && !head.is_outdated(version)
                 && (lane.may_span() == may_span || head.kind != Kind::Decide)
                 && ascends(&mut last, head)
@@ -120,7 +120,7 @@ impl<D: Disk> Intake<'_, D> {
     fn fate(&mut self, number: usize, (head, body): Offer<'_>, asks_locks: bool) -> Option<Fate> {
         let waited_ms = u64::try_from(self.waited(head).as_millis()).unwrap_or(0);
         let (replica, to) = (&mut self.groups[number], head.reply_to);
-        let passage = if head.kind == Kind::Control && to.lane() == Lane::default() {
+        let passage = if head.kind == Kind::Control && to.lane() == Lane::Node {
             Passage::Free
         } else if replica.router.is_barred(to) {
             return Some(Fate::Retries(Retry::CrossGroup));
@@ -204,7 +204,7 @@ impl<D: Disk> Intake<'_, D> {
         // A transaction hears so at once, since it may carry requests for other keys.
         if is_stuck
             && (head.deadline <= self.turn.now
-                || to.lane() == Lane::STEP && self.turn.directory.allows(&EARLY_BUSY).is_ok())
+                || to.lane() == Lane::Step && self.turn.directory.allows(&EARLY_BUSY).is_ok())
         {
             self.turn.answers.fail(to, Outcome::Busy);
         } else if replica.parked().is_stalled(to) || is_turned_away {

@@ -198,7 +198,7 @@ fn send_to_owner(turn: &mut Turn, (head, body): Offer<'_>) {
     let may_cross =
         head.reply_to.ticket().is_some_and(|ticket| ticket.origin.is_none()) && owner != turn.shard;
     let reply_to = head.reply_to.seen_from_other_shards(turn.shard);
-    if !may_cross || !turn.mesh.ask(owner, RequestHead { reply_to, ..*head }, encoded(body)) {
+    if !may_cross || !turn.mesh.ask(owner, (&RequestHead { reply_to, ..*head }, body)) {
         turn.answers.fail(head.reply_to, Outcome::Refused);
     }
 }

@@ -113,3 +113,25 @@ impl Leader {
         self.turned_away.extend(node);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::Trace;
+
+    #[test]
+    fn an_origin_that_was_turned_away_is_served_again_from_its_first_request_on() {
+        let to = |node, awaited| ReplyTo::Peer {
+            node: NodeId(node),
+            shard: 0,
+            is_speculative: false,
+            sequence: 0,
+            trace: Trace { term_tag: 1, awaited, ..Trace::default() },
+        };
+        let mut leader = Leader::default();
+        leader.turn_away(to(2, 1));
+        let turned =
+            [to(2, 1), to(3, 1), to(3, 0), to(2, 1), to(2, 0), to(2, 1)].map(|to| leader.turns_away(to));
+        assert_eq!(turned, [true, false, false, true, false, false]);
+    }
+}

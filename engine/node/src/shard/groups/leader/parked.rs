@@ -61,7 +61,7 @@ impl Parked {
     #[cfg(feature = "simulation")]
     pub(crate) fn check(&self) {
         let lanes = self.requests.iter().map(|(_, request)| source_of(request.head.reply_to));
-        let lanes = std::collections::BTreeSet::from_iter(lanes.filter(|(_, lane)| *lane != Lane::STEP));
+        let lanes = std::collections::BTreeSet::from_iter(lanes.filter(|(_, lane)| *lane != Lane::Step));
         assert!(lanes.iter().eq(self.ages.keys()), "a lane waits exactly while it has a parked request");
     }
 
@@ -73,7 +73,7 @@ impl Parked {
     pub(crate) fn add(&mut self, age_ms: u64, request: Request) {
         runtime::mark!("locks.parked");
         let source = source_of(request.head.reply_to);
-        self.ages.extend((source.1 != Lane::STEP).then_some((source, age_ms)));
+        self.ages.extend((source.1 != Lane::Step).then_some((source, age_ms)));
         self.requests.push((age_ms, request));
     }
 
@@ -112,7 +112,7 @@ impl Parked {
     pub(crate) fn follows_return(&mut self, to: ReplyTo) -> bool {
         let source = source_of(to);
         let Some(&earlier) = self.returned.get(&source) else { return false };
-        let follows = may_follow(to, earlier) && source.1 != Lane::STEP;
+        let follows = may_follow(to, earlier) && source.1 != Lane::Step;
         if !follows && to.origin().is_some_and(|(_, sequence)| sequence > earlier) {
             self.returned.remove(&source);
         }

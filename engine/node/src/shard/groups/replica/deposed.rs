@@ -69,7 +69,7 @@ impl Replica {
                 reply_to: waiter.to,
                 deadline: waiter.deadline,
                 is_forwarded,
-                version: if waiter.to.lane() == Lane::STEP { RangeVersion::ANY } else { self.range_version },
+                version: if waiter.to.lane() == Lane::Step { RangeVersion::ANY } else { self.range_version },
             };
             match bytes.filter(|_| !is_forwarded) {
                 Some(bytes) => again.push((waiter.id, Request { head, bytes })),

@@ -7,10 +7,11 @@ use raftlog::Log;
 use runtime::Disk;
 
 use super::annexes::Annexes;
+use super::reads::{Confirmation, Position};
 use super::waiters::Waiter;
 use super::{Replica, record_bytes_max};
 use crate::app::{Cost, Intake, Matter, Verdict};
-use crate::request::{Encode, Kind, Offer, ReplyTo, RequestHead, encoded};
+use crate::request::{Encode, Kind, Lane, Offer, ReplyTo, RequestHead, encoded};
 
 /// Longer commands are never taken for no-ops.
 const NO_OP_BYTES_MAX: usize = 256;
@@ -181,25 +182,63 @@ impl Replica {
                     if head.reply_to != ReplyTo::Nobody {
                         self.waiters.add(Waiter { id, to: head.reply_to, deadline: head.deadline });
                     }
+                    // A transaction's clients are answered before its Commit is applied, and reads depend on time entries.
+                    if matches!(head.reply_to.lane(), Lane::Node | Lane::Step)
+                        && !runtime::mutant!("read.passes_steps")
+                    {
+                        self.reads.set_barrier(next);
+                    }
                     (next, written) = (next.next(), written + 1);
                 }
                 Kind::Control | Kind::Node | Kind::Decide => {}
                 Kind::Read | Kind::Write => {
-                    let Ok(id) = self.raft.read(now) else { return Led::NotLeader };
-                    self.reads.push(*head, (id, leased), EntryId::new(term, next.previous()), |out| {
-                        let start = out.len();
-                        out.resize(start + body.encoded_bytes(), 0);
-                        body.encode(&mut out[start..]);
-                        if let Some(unix_ms) =
-                            unix_ms.filter(|_| head.kind == Kind::Read && body.may_need_time())
-                        {
-                            machine.inspect(|machine| machine.stamp(&mut out[start..], unix_ms));
-                        }
-                    });
+                    let at = EntryId::new(term, next.previous());
+                    if self.queue_read((now, unix_ms), leased, at, (head, body)).is_none() {
+                        return Led::NotLeader;
+                    }
                 }
             }
         }
         Led::All
+    }
+
+    /// Queues a read or a no-op that has arrived behind the entry `at`. `None`: the replica does not lead.
+    #[inline]
+    fn queue_read(
+        &mut self,
+        (now, unix_ms): (Time, Option<u64>),
+        is_leased: bool,
+        at: EntryId,
+        (head, body): Offer<'_>,
+    ) -> Option<()> {
+        let Replica { raft, reads, machine, waiters, .. } = self;
+        let confirmation = match head.reply_to.witness() {
+            _ if is_leased => Confirmation::Lease(raft.read(now).ok()?),
+            Some(node) if raft.is_quorum_with(node) || runtime::mutant!("read.witness_is_quorum") => {
+                Confirmation::Witness
+            }
+            _ => Confirmation::Round(raft.read(now).ok()?),
+        };
+        let committed = raft.committed();
+        let may_pass = committed < at.index
+            && head.reply_to.is_independent()
+            && unix_ms.is_some()
+            && raft.term_at(committed) == Some(at.term);
+        let visible = if may_pass {
+            committed.max(reads.barrier()).max(waiters.given_up_in(at.term))
+        } else {
+            at.index
+        };
+        runtime::assert_in_tests!(visible <= at.index);
+        reads.push(*head, confirmation, Position { at, visible, unix_ms: unix_ms.unwrap_or(0) }, |out| {
+            let start = out.len();
+            out.resize(start + body.encoded_bytes(), 0);
+            body.encode(&mut out[start..]);
+            if let Some(unix_ms) = unix_ms.filter(|_| head.kind == Kind::Read && body.may_need_time()) {
+                machine.inspect(|machine| machine.stamp(&mut out[start..], unix_ms));
+            }
+        });
+        Some(())
     }
 
     /// Makes the annexes of some writes, and returns the count and bytes of their entries.

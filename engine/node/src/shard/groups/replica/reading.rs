@@ -6,7 +6,7 @@ use snapshot::{Lookups, NotYet};
 
 use super::Replica;
 use super::task::{Ended, Proof};
-use crate::app::{Ahead, Ran};
+use crate::app::{Ahead, Matter, Ran};
 use crate::base::health::Doing;
 use crate::request::{Outcome, ReplyTo};
 use crate::shard::answers::{Answers, WALK_BLOCKS};
@@ -108,7 +108,11 @@ impl Replica {
                     machine.inspect(|machine| machine.look_ahead(Ahead::Caches(queries)));
                 };
                 let next_commits = matches!(proof, Proof::NextCommits);
-                reads.serve(raft.applied_index(), next_commits, prefetch, |to, query| {
+                let expires = |query: &[u8], unix_ms| {
+                    machine.inspect(|machine| machine.decide(unix_ms, Matter::Expiry(query)).is_empty())
+                        != Some(true)
+                };
+                reads.serve((raft.applied_index(), next_commits), expires, prefetch, |to, query| {
                     answer(answers, to, query)
                 })
             }

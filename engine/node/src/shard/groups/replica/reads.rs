@@ -1,12 +1,16 @@
 //! Reads that wait for proof that this replica still leads, and for earlier writes to be applied.
 //!
 //! A read is linearizable if it sees all that was committed when it arrived, at a leader that still led then
-//! (Raft thesis 6.4). There are three proofs:
+//! (Raft thesis 6.4). There are four proofs:
 //! - A quorum acknowledged a round that began after the read arrived ([`ReadId`]).
 //! - An entry commits that this leader proposed after the read arrived. So a read is answered at the latest
 //!   just before the next entry is applied, and never sees its own connection's later writes.
+//! - The follower that has forwarded it is a *witness*, and makes a quorum with the leader.
 //! - A lease holds, if lease reads are on. The answer is tentative until the clock is read again after the
 //!   read ran, and is taken back if the lease has ended by then.
+//!
+//! An [independent](crate::request::Ticket::is_independent) read may pass the entries that were not committed at its arrival, and
+//! the reads that wait for those. No read passes an independent one, which keeps each connection's order.
 
 use std::collections::VecDeque;
 
@@ -15,32 +19,60 @@ use raft::{EntryId, Index, ReadId, Time};
 use crate::app::PREFETCHED_MAX;
 use crate::request::{Kind, ReplyTo, Request, RequestHead};
 
-/// The capacity that an empty queue keeps. A decided read holds its whole reply, whose memory must not stay.
+/// The bytes of answered reads that a queue keeps. A decided read holds its whole reply, whose memory must not stay.
 const BYTES_KEPT_MAX: usize = 1 << 20;
 
-/// The waiting reads of one group, in order of arrival.
+/// The waiting reads of one group.
 #[derive(Default)]
 pub(crate) struct ReadQueue {
-    /// The encoded queries, back to back. It is cleared when the queue is empty.
-    bytes: Vec<u8>,
-    queue: VecDeque<WaitingRead>,
+    independent: Line,
+    ordered: Line,
+    /// The count of all reads, which numbers them.
+    count: u64,
+    /// The newest entry that no read may pass.
+    barrier: Index,
     /// The reads answered by lease in this turn, with the positions of their answers.
     tentative: Vec<(usize, WaitingRead)>,
     /// The deadlines of answered reads, until the latency metrics take them.
     answered: Vec<Time>,
     /// Reads up to this one are confirmed by a round.
     confirmed: Option<ReadId>,
+}
+
+/// Reads that are answered in their order of arrival.
+#[derive(Default)]
+struct Line {
+    reads: VecDeque<WaitingRead>,
+    /// Their encoded queries, back to back.
+    bytes: Vec<u8>,
     /// How many reads at the front the machine has prefetched for.
     prefetched: usize,
 }
 
+/// What confirms the leader for a read, unless a later entry does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Round(ReadId),
+    Lease(ReadId),
+    Witness,
+}
+
+/// The leader's log when a read arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Position {
+    /// Its term and last index. The read sees no later entry.
+    pub(crate) at: EntryId,
+    /// The read sees at least this entry.
+    pub(crate) visible: Index,
+    /// The group's time.
+    pub(crate) unix_ms: u64,
+}
+
 struct WaitingRead {
     head: RequestHead,
-    id: ReadId,
-    /// A lease held when it was registered.
-    by_lease: bool,
-    /// The leader's term and last index when the read arrived. The read sees at least this entry.
-    at: EntryId,
+    number: u64,
+    confirmation: Confirmation,
+    position: Position,
     start: usize,
     end: usize,
     /// The decided command that this query answers, if any.
@@ -64,31 +96,80 @@ impl Unserved {
     }
 }
 
+impl Line {
+    fn queries(&self) -> impl Iterator<Item = &[u8]> {
+        self.reads.iter().map(|read| &self.bytes[read.start..read.end])
+    }
+
+    #[inline]
+    fn pop_front(&mut self) -> WaitingRead {
+        self.prefetched = self.prefetched.saturating_sub(1);
+        self.reads.pop_front().expect("the caller has seen it")
+    }
+
+    /// Drops the queries of answered reads. Under a steady load the line is never empty.
+    fn trim(&mut self) {
+        match self.reads.front().map(|read| read.start) {
+            None => {
+                self.bytes.clear();
+                self.bytes.shrink_to(BYTES_KEPT_MAX);
+            }
+            Some(used) if used > BYTES_KEPT_MAX.max(self.bytes.len() / 2) => {
+                self.bytes.drain(..used);
+                self.reads
+                    .iter_mut()
+                    .for_each(|read| (read.start, read.end) = (read.start - used, read.end - used));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
 impl ReadQueue {
-    /// Adds a read that arrived after `at` was proposed, in the same term. `fill` appends the encoded query.
+    #[inline]
+    fn line_of(&mut self, to: ReplyTo) -> &mut Line {
+        if to.is_independent() { &mut self.independent } else { &mut self.ordered }
+    }
+
+    /// Has all later reads wait for an entry.
+    pub(crate) fn set_barrier(&mut self, index: Index) {
+        self.barrier = index;
+    }
+
+    pub(crate) fn barrier(&self) -> Index {
+        self.barrier
+    }
+
+    /// Adds a read. `fill` appends the encoded query.
+    #[inline]
     pub(crate) fn push(
         &mut self,
         head: RequestHead,
-        (id, by_lease): (ReadId, bool),
-        at: EntryId,
+        confirmation: Confirmation,
+        position: Position,
         fill: impl FnOnce(&mut Vec<u8>),
     ) {
-        let start = self.bytes.len();
-        fill(&mut self.bytes);
-        self.queue.push_back(WaitingRead {
+        if confirmation == Confirmation::Witness && runtime::mutant!("read.witness_confirms_all") {
+            self.independent.reads.iter_mut().for_each(|read| read.confirmation = confirmation);
+        }
+        self.count += 1;
+        let (number, line) = (self.count, self.line_of(head.reply_to));
+        let start = line.bytes.len();
+        fill(&mut line.bytes);
+        line.reads.push_back(WaitingRead {
             head,
-            id,
-            by_lease,
-            at,
+            number,
+            confirmation,
+            position,
             start,
-            end: self.bytes.len(),
+            end: line.bytes.len(),
             command: None,
         });
     }
 
-    /// Notes the decided commands that the newest reads answer. A plain read has none.
+    /// Notes the decided commands that the newest reads answer. A plain read has none, and an independent one is left out.
     pub(crate) fn note_commands(&mut self, commands: Vec<Option<Vec<u8>>>) {
-        for (read, command) in self.queue.iter_mut().rev().zip(commands.into_iter().rev()) {
+        for (read, command) in self.ordered.reads.iter_mut().rev().zip(commands.into_iter().rev()) {
             read.command = command.map(Vec::into);
         }
     }
@@ -100,36 +181,52 @@ impl ReadQueue {
 
     /// Answers the proven reads that the state at `applied` covers.
     ///
-    /// `next_commits` is the second proof: the next entry is of this leader's term and about to be applied.
-    /// `answer` returns the position of its answer, or `None` to postpone the read. Then the result is false,
-    /// and the next entry must wait too.
+    /// With `next_commits` the next entry is of this leader's term and about to be applied. `expires` tells whether a query meets a
+    /// key that has expired by a time: it then passes no write, as an earlier one may keep that key. `answer` returns the position of
+    /// its answer, or `None` to postpone the read. Then the result is false, and the next entry must wait too.
     pub(crate) fn serve(
         &mut self,
-        applied: Index,
-        next_commits: bool,
+        (applied, next_commits): (Index, bool),
+        expires: impl Fn(&[u8], u64) -> bool,
         prefetch: impl Fn(&mut dyn Iterator<Item = &[u8]>),
         mut answer: impl FnMut(ReplyTo, &[u8]) -> Option<usize>,
     ) -> bool {
-        while let Some(read) = self.queue.front() {
-            let proven =
-                self.confirmed >= Some(read.id) || next_commits || runtime::mutant!("read.without_round");
-            if read.at.index > applied || !proven {
-                break; // later reads wait too, which keeps each connection's order
-            }
-            if self.prefetched == 0 && self.queue.len() > 1 {
-                self.prefetched = PREFETCHED_MAX.min(self.queue.len());
-                prefetch(&mut self.waiting().take(self.prefetched));
-            }
-            let Some(place) = answer(read.head.reply_to, &self.bytes[read.start..read.end]) else {
-                return false;
-            };
-            let read = self.pop_front();
-            self.answered.push(read.head.deadline);
-            if read.by_lease && !next_commits {
-                self.tentative.push((place, read));
+        let mut oldest_waiting = u64::MAX;
+        for line in [&mut self.independent, &mut self.ordered] {
+            while let Some(read) = line.reads.front() {
+                let (Position { at, visible, unix_ms }, query) =
+                    (read.position, &line.bytes[read.start..read.end]);
+                let is_early = applied < at.index;
+                let is_proven = match read.confirmation {
+                    // A read that may see the next entry is answered behind it. So no entry follows a tentative answer.
+                    _ if next_commits => !is_early || runtime::mutant!("read.earlier_entry_proves"),
+                    Confirmation::Round(id) | Confirmation::Lease(id) => {
+                        self.confirmed >= Some(id) || runtime::mutant!("read.without_round")
+                    }
+                    Confirmation::Witness => true,
+                };
+                if applied < visible
+                    || !is_proven
+                    || oldest_waiting < read.number
+                    || is_early && expires(query, unix_ms)
+                {
+                    oldest_waiting = read.number;
+                    break;
+                }
+                runtime::mark!("read.passes_writes", is_early);
+                if line.prefetched == 0 && line.reads.len() > 1 {
+                    line.prefetched = PREFETCHED_MAX.min(line.reads.len());
+                    prefetch(&mut line.queries().take(line.prefetched));
+                }
+                let Some(place) = answer(read.head.reply_to, query) else { return false };
+                let read = line.pop_front();
+                self.answered.push(read.head.deadline);
+                if matches!(read.confirmation, Confirmation::Lease(_)) && !next_commits {
+                    self.tentative.push((place, read));
+                }
             }
         }
-        self.clear_if_empty();
+        self.trim();
         true
     }
 
@@ -138,9 +235,9 @@ impl ReadQueue {
         self.answered.drain(..)
     }
 
-    /// The queries that wait, in order.
+    /// The queries that wait, about in the order of their answers.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &[u8]> {
-        self.queue.iter().map(|read| &self.bytes[read.start..read.end])
+        self.independent.queries().chain(self.ordered.queries())
     }
 
     /// Whether answers of this turn rely on a lease.
@@ -151,53 +248,61 @@ impl ReadQueue {
     /// Makes the tentative answers final: the lease still held after they were given.
     pub(crate) fn settle(&mut self) {
         self.tentative.clear();
-        self.clear_if_empty();
+        self.trim();
     }
 
     /// Takes the tentative answers back, because the lease has ended. Their reads go to the front and wait
     /// for the round that confirms `id`.
-    pub(crate) fn retry_tentative(&mut self, id: ReadId, mut give_back: impl FnMut(usize)) {
-        for (place, read) in self.tentative.drain(..).rev() {
-            give_back(place);
-            self.queue.push_front(WaitingRead { id, by_lease: false, ..read });
+    pub(crate) fn retry_tentative(&mut self, id: ReadId, mut cancel: impl FnMut(usize)) {
+        while let Some((place, read)) = self.tentative.pop() {
+            cancel(place);
+            self.line_of(read.head.reply_to)
+                .reads
+                .push_front(WaitingRead { confirmation: Confirmation::Round(id), ..read });
         }
     }
 
-    fn pop_front(&mut self) -> WaitingRead {
-        self.prefetched = self.prefetched.saturating_sub(1);
-        self.queue.pop_front().expect("the caller has seen it")
-    }
-
-    fn clear_if_empty(&mut self) {
-        if self.queue.is_empty() && self.tentative.is_empty() {
-            self.bytes.clear();
-            self.bytes.shrink_to(BYTES_KEPT_MAX);
+    fn trim(&mut self) {
+        if self.tentative.is_empty() {
+            self.independent.trim();
+            self.ordered.trim();
         }
     }
 
-    /// Takes out all waiting reads.
+    /// Takes out all waiting reads, in their order of arrival.
     pub(crate) fn take_all(&mut self) -> Vec<Unserved> {
-        let unserved = |WaitingRead { head, at, start, end, command, .. }| Unserved {
-            at,
-            request: Request { head, bytes: self.bytes[start..end].to_vec() },
-            command,
-        };
-        let all = self.queue.drain(..).map(unserved).collect();
-        self.bytes.clear();
-        (self.confirmed, self.prefetched) = (None, 0);
-        all
+        let mut all = Vec::new();
+        for Line { reads, bytes, .. } in [&mut self.independent, &mut self.ordered].map(std::mem::take) {
+            all.extend(reads.into_iter().map(
+                |WaitingRead { head, number, position, start, end, command, .. }| {
+                    (
+                        number,
+                        Unserved {
+                            at: position.at,
+                            request: Request { head, bytes: bytes[start..end].to_vec() },
+                            command,
+                        },
+                    )
+                },
+            ));
+        }
+        (self.confirmed, self.barrier) = (None, Index::ZERO);
+        all.sort_by_key(|(number, _)| *number);
+        all.into_iter().map(|(_, read)| read).collect()
     }
 
-    /// Removes the reads at the front whose deadline has passed, and passes each to `expired`.
+    /// Removes the oldest reads as far as their deadlines have passed, and passes each to `expired`.
     pub(crate) fn expire(&mut self, now: Time, mut expired: impl FnMut(ReplyTo)) {
-        while self.queue.front().is_some_and(|read| read.head.deadline <= now) {
-            let read = self.pop_front();
-            expired(read.head.reply_to);
+        for line in [&mut self.independent, &mut self.ordered] {
+            while line.reads.front().is_some_and(|read| read.head.deadline <= now) {
+                expired(line.pop_front().head.reply_to);
+            }
         }
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.independent.reads.is_empty() && self.ordered.reads.is_empty()
     }
 }
 
@@ -210,15 +315,17 @@ mod tests {
     fn push(reads: &mut ReadQueue, call: u64, by_lease: bool, at: u64) {
         let reply_to = ReplyTo::Handle { call };
         let head = RequestHead::new(GroupId(1), Kind::Read, reply_to, Time(9));
-        let at = EntryId::new(Term(1), Index(at));
-        reads.push(head, (ReadId(call), by_lease), at, |out| out.push(u8::try_from(call).unwrap()));
+        let confirmation = if by_lease { Confirmation::Lease } else { Confirmation::Round };
+        reads.push(head, confirmation(ReadId(call)), position(at), |out| {
+            out.push(u8::try_from(call).unwrap())
+        });
     }
 
     fn served(reads: &mut ReadQueue, applied: u64, next_commits: bool) -> Vec<u8> {
         let mut seen = Vec::new();
         reads.serve(
-            Index(applied),
-            next_commits,
+            (Index(applied), next_commits),
+            |query, _| query == [EXPIRED],
             |_| {},
             |_, query| {
                 seen.push(query[0]);
@@ -229,15 +336,54 @@ mod tests {
     }
 
     const NONE: [u8; 0] = [];
+    const EXPIRED: u8 = 255;
+
+    fn position(at: u64) -> Position {
+        Position { at: EntryId::new(Term(1), Index(at)), visible: Index(at), unix_ms: 0 }
+    }
+
+    fn push_independent(reads: &mut ReadQueue, query: &[u8], confirmation: Confirmation) {
+        let ticket = crate::request::Ticket {
+            is_independent: true,
+            ..ReplyTo::whole(runtime::SocketId::NONE, 0).ticket().unwrap()
+        };
+        let head = RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Client(ticket), Time(9));
+        reads
+            .push(head, confirmation, Position { visible: Index(5), ..position(7) }, |out| out.extend(query));
+    }
+
+    #[test]
+    fn an_independent_read_passes_writes_and_ordered_reads_unless_its_key_has_expired() {
+        let mut reads = ReadQueue::default();
+        push(&mut reads, 1, false, 7);
+        push_independent(&mut reads, &[2], Confirmation::Round(ReadId(2)));
+        push_independent(&mut reads, &[EXPIRED], Confirmation::Witness);
+        assert_eq!(served(&mut reads, 5, true), NONE, "an earlier entry is no proof");
+        assert_eq!(served(&mut reads, 5, false), NONE, "nor is the witness of another read");
+        reads.confirm(ReadId(2));
+        assert_eq!(served(&mut reads, 4, false), NONE);
+        assert_eq!(served(&mut reads, 5, false), [2]);
+        assert_eq!(served(&mut reads, 7, false), [EXPIRED, 1]);
+    }
+
+    #[test]
+    fn a_queue_that_is_never_empty_does_not_grow() {
+        let mut reads = ReadQueue::default();
+        for number in 1..100 {
+            push_independent(&mut reads, &vec![number; 100_000], Confirmation::Round(ReadId(number.into())));
+            assert_eq!(served(&mut reads, 7, false).pop(), (number > 1).then_some(number - 1));
+            reads.confirm(ReadId(number.into()));
+        }
+        assert!(reads.independent.bytes.len() < 2 * BYTES_KEPT_MAX);
+    }
 
     #[test]
     fn a_decided_answer_goes_to_the_next_leader_as_its_command() {
         let mut reads = ReadQueue::default();
         let head = RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Nobody, Time(0));
         for (index, query) in [(1, "answer 1"), (2, "answer 2")] {
-            reads.push(head, (ReadId(1), false), EntryId { term: Term(1), index: Index(index) }, |out| {
-                out.extend(query.bytes())
-            });
+            reads
+                .push(head, Confirmation::Round(ReadId(1)), position(index), |out| out.extend(query.bytes()));
         }
         reads.note_commands(vec![None, Some("script 2".into())]);
         let all = reads.take_all().into_iter().map(Unserved::into_request);
@@ -256,7 +402,7 @@ mod tests {
         assert_eq!(served(&mut reads, 6, false), [1]);
         push(&mut reads, 3, false, 8);
         assert_eq!(served(&mut reads, 8, true), [2, 3], "the next entry commits: proof enough");
-        assert!(reads.is_empty() && !reads.has_tentative() && reads.bytes.is_empty());
+        assert!(reads.is_empty() && !reads.has_tentative() && reads.ordered.bytes.is_empty());
     }
 
     #[test]
@@ -270,17 +416,22 @@ mod tests {
         // A few at a time, as between writes. None is prefetched twice.
         while !reads.is_empty() {
             room += 3;
-            reads.serve(Index(0), true, fetch, |_, query| {
-                if answered == room {
-                    return None;
-                }
-                answered += 1;
-                assert!(
-                    prefetched.borrow().contains(&query[0])
-                        && prefetched.borrow().len() <= answered - 1 + PREFETCHED_MAX
-                );
-                Some(answered)
-            });
+            reads.serve(
+                (Index(0), true),
+                |query, _| query == [EXPIRED],
+                fetch,
+                |_, query| {
+                    if answered == room {
+                        return None;
+                    }
+                    answered += 1;
+                    assert!(
+                        prefetched.borrow().contains(&query[0])
+                            && prefetched.borrow().len() <= answered - 1 + PREFETCHED_MAX
+                    );
+                    Some(answered)
+                },
+            );
         }
         assert_eq!(prefetched.into_inner(), (1..=20).collect::<Vec<u8>>());
     }
@@ -291,8 +442,8 @@ mod tests {
         (1..=3).for_each(|call| push(&mut reads, call, false, 0));
         let mut room = 2;
         let all = reads.serve(
-            Index(0),
-            true,
+            (Index(0), true),
+            |query, _| query == [EXPIRED],
             |_| {},
             |_, _| {
                 room -= 1;
@@ -321,7 +472,7 @@ mod tests {
         assert_eq!(served(&mut reads, 9, false), [1, 2, 3], "in their order");
         assert!(reads.has_tentative(), "the third is by lease");
         reads.settle();
-        assert!(!reads.has_tentative() && reads.bytes.is_empty());
+        assert!(!reads.has_tentative() && reads.ordered.bytes.is_empty());
     }
 
     #[test]

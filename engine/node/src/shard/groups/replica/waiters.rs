@@ -113,6 +113,11 @@ impl Waiters {
         self.newest().or(self.given_up.filter(|_| !runtime::mutant!("read.behind_given_up_write")))
     }
 
+    /// The newest entry of `term` whose writer has been told that the outcome is unknown.
+    pub(crate) fn given_up_in(&self, term: Term) -> Index {
+        self.given_up.filter(|entry| entry.term == term).map_or(Index::ZERO, |entry| entry.index)
+    }
+
     /// The oldest entry that has a waiter.
     pub(crate) fn oldest(&self) -> Option<EntryId> {
         self.list.front().map(|waiter| waiter.id)

@@ -1,12 +1,13 @@
 //! Forwards requests to a leader on another node, and handles its answers or its silence.
 
-use raft::{NodeId, Time};
+use raft::{NodeId, Standing, Time};
 use runtime::Disk;
 
 use super::{Cause, Target};
+use crate::base::wire::Forwarder;
 use crate::request::control::{FENCE_REQUEST, fence_in_answer};
 use crate::request::feed::Outcomes;
-use crate::request::{Kind, Offer, Outcome, RequestHead, Trace, Unanswered, origin};
+use crate::request::{Kind, Lane, Offer, Outcome, RequestHead, Trace, Unanswered, origin};
 use crate::shard::groups::intake::Intake;
 use crate::shard::peers::Answered;
 
@@ -36,10 +37,8 @@ impl<D: Disk> Intake<'_, D> {
             if !replica.router.is_open_to(target) {
                 break;
             }
-            let mut trace =
-                Trace::new(term, replica.router.forwarded.awaited(self.peers.next_sequence(link)));
-            trace.lane = head.reply_to.lane();
-            let trace = if target.is_guest { trace.kept() } else { trace };
+            let awaited = replica.router.forwarded.awaited(self.peers.next_sequence(link));
+            let trace = trace_of(head, target, awaited, replica.raft.standing());
             let Some(sent) = self.peers.forward(link, RequestHead { deadline, ..*head }, trace, body) else {
                 self.groups.lacked_room = true;
                 replica.router.cause = if self.peers.is_up(link) { Cause::NoRoom } else { Cause::NoLeader };
@@ -146,5 +145,48 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.fail(head.reply_to, Outcome::Unknown);
         }
         self.groups.mark_dirty(number);
+    }
+}
+
+/// The trace of a request that a replica of this `standing` forwards now.
+#[inline]
+fn trace_of(head: &RequestHead, target: Target, awaited: u16, standing: Standing) -> Trace {
+    let lane = head.reply_to.lane();
+    let is_plain_read = head.kind == Kind::Read && lane != Lane::Step;
+    let forwarder = match target.term {
+        Some(_) if target.is_guest => Forwarder::Guest,
+        Some(_) if is_plain_read && standing == Standing::Normal => Forwarder::Witness,
+        _ => Forwarder::Replica,
+    };
+    Trace {
+        lane,
+        forwarder,
+        is_independent: head.reply_to.is_independent(),
+        ..Trace::new(target.term, awaited)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{GroupId, Term};
+
+    use super::*;
+    use crate::request::ReplyTo;
+
+    #[test]
+    fn only_a_sound_replica_is_a_witness_and_only_for_a_plain_read() {
+        let is_witness = |kind, is_guest, standing| {
+            let (head, term) = (RequestHead::new(GroupId(1), kind, ReplyTo::Nobody, Time(0)), Some(Term(3)));
+            trace_of(&head, Target { node: NodeId(2), term, is_guest }, 0, standing).forwarder
+                == Forwarder::Witness
+        };
+        assert!(is_witness(Kind::Read, false, Standing::Normal));
+        assert!(
+            !is_witness(Kind::Read, true, Standing::Normal)
+                && !is_witness(Kind::Decide, false, Standing::Normal)
+        );
+        for standing in [Standing::Joining, Standing::Recovering, Standing::Faulted] {
+            assert!(!is_witness(Kind::Read, false, standing));
+        }
     }
 }

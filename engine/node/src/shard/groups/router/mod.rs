@@ -290,7 +290,7 @@ mod tests {
     use raft::GroupId;
 
     use super::*;
-    use crate::request::{Kind, Trace};
+    use crate::request::Kind;
 
     fn request(number: u64, bytes: usize) -> Request {
         let reply_to = ReplyTo::Handle { call: number };
@@ -319,22 +319,6 @@ mod tests {
             assert_eq!((router.held.len(), router.held_bytes), (left, bytes));
         }
         assert_eq!((seen, router.held_bytes), (5004, 0));
-    }
-
-    #[test]
-    fn an_origin_that_was_turned_away_is_served_again_from_its_first_request_on() {
-        let to = |node, awaited| ReplyTo::Peer {
-            node: NodeId(node),
-            shard: 0,
-            is_speculative: false,
-            sequence: 0,
-            trace: Trace { term_tag: 1, awaited, ..Trace::default() },
-        };
-        let mut router = Router::default();
-        router.turn_away(to(2, 1));
-        let turned =
-            [to(2, 1), to(3, 1), to(3, 0), to(2, 1), to(2, 0), to(2, 1)].map(|to| router.turns_away(to));
-        assert_eq!(turned, [true, false, false, true, false, false]);
     }
 
     #[test]

@@ -1,0 +1,255 @@
+//! Which shards serve the connections of a node's port. Shard 0 decides that ten times a second, from the loads of all shards.
+//!
+//! Under a light load each connection is at the shard of its group, its *host*. When a host is busy, the connections are spread evenly
+//! over the hosts and some *helpers*: shards without groups whose cores have room. With enough helpers the hosts serve none.
+
+use node::directory::metering::SPREAD_CONNECTIONS_MIN;
+use runtime::CoreLoad;
+
+/// From this mean load of the serving shards, in thousandths, their number doubles. From the second it grows fourfold.
+const BUSY_MIN: usize = 700;
+const SATURATED_MIN: usize = 900;
+/// Fewer shards serve if their load would stay below this.
+const LIGHT_MAX: usize = 500;
+/// A new helper's core has room for this percentage of what the busiest shard uses.
+const ROOM_PERCENT_MIN: usize = 75;
+/// Helpers whose cores have less room than this only take turns with other programs, unless they add the second share of a core.
+const ROOM_MIN: usize = 250;
+const GAIN_MIN: usize = 200;
+/// The hosts serve no connections beside this many helpers for each.
+const HELPERS_FOR_HOST: usize = 3;
+/// A shard serves at least this many busy connections.
+const CONNECTIONS_MIN: usize = 2;
+/// The reviews in a row after which fewer shards serve: with few busy connections, with a light load, and with none. A pause between
+/// two runs of a benchmark thus changes nothing.
+const FEW_REVIEWS: u32 = 3;
+const LIGHT_REVIEWS: u32 = 10;
+const IDLE_REVIEWS: u32 = 100;
+
+/// What one shard does.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ShardLoad {
+    pub(crate) core: CoreLoad,
+    /// Its busy connections.
+    pub(crate) connections: usize,
+}
+
+/// Busy connections that go from one shard to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Transfer {
+    pub(crate) from: u16,
+    pub(crate) to: u16,
+    pub(crate) count: usize,
+}
+
+/// What all shards do with their connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Directive {
+    /// Each goes to its host.
+    GoHome,
+    /// They stay where they are, but for these.
+    Spread(Vec<Transfer>),
+}
+
+/// The memory of shard 0.
+#[derive(Default)]
+pub(crate) struct Spreading {
+    /// `None`: the connections are at their hosts.
+    helpers: Option<Vec<u16>>,
+    serving: Vec<u16>,
+    /// The last review has moved connections, so the loads are not those of the present shards yet.
+    is_settling: bool,
+    /// The reviews in a row that would have done with fewer shards, and those without a busy connection.
+    light_reviews: u32,
+    idle_reviews: u32,
+}
+
+fn serving(hosts: &[u16], helpers: &[u16]) -> Vec<u16> {
+    let hosts = if helpers.len() < HELPERS_FOR_HOST * hosts.len() { hosts } else { &[] };
+    [hosts, helpers].concat()
+}
+
+fn sum(loads: &[ShardLoad], shards: &[u16], part: fn(CoreLoad) -> u16) -> usize {
+    shards.iter().map(|shard| usize::from(part(loads[usize::from(*shard)].core))).sum()
+}
+
+impl Spreading {
+    /// The shards that serve while the connections are spread.
+    pub(crate) fn serving(&self) -> Option<&[u16]> {
+        self.helpers.as_ref().map(|_| &self.serving[..])
+    }
+
+    /// Judges the loads of all shards, and returns what is to change.
+    pub(crate) fn review(&mut self, hosts: &[u16], loads: &[ShardLoad]) -> Option<Directive> {
+        if std::mem::take(&mut self.is_settling) {
+            return None;
+        }
+        let was_spread = self.helpers.is_some();
+        self.helpers.iter_mut().for_each(|helpers| helpers.retain(|shard| !hosts.contains(shard)));
+        self.choose(hosts, loads);
+        let Some(helpers) = &self.helpers else { return was_spread.then_some(Directive::GoHome) };
+        self.serving = serving(hosts, helpers);
+        let transfers = even_out(&self.serving, loads);
+        self.is_settling = !transfers.is_empty();
+        (self.is_settling || !was_spread).then_some(Directive::Spread(transfers))
+    }
+
+    fn choose(&mut self, hosts: &[u16], loads: &[ShardLoad]) {
+        let connections: usize = loads.iter().map(|load| load.connections).sum();
+        if connections == 0 {
+            self.idle_reviews = self.idle_reviews.saturating_add(1);
+            self.helpers.take_if(|_| self.idle_reviews >= IDLE_REVIEWS);
+            return;
+        }
+        (self.idle_reviews, self.light_reviews) = (0, self.light_reviews.saturating_add(1));
+        if connections < SPREAD_CONNECTIONS_MIN {
+            self.helpers.take_if(|_| self.light_reviews >= FEW_REVIEWS);
+        } else if !self.do_fewer_suffice(hosts, loads) {
+            self.light_reviews = 0;
+            self.grow(hosts, loads, connections);
+        } else if self.light_reviews >= LIGHT_REVIEWS {
+            self.light_reviews = 0;
+            self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
+        }
+    }
+
+    /// The helpers of the next smaller step.
+    fn fewer(&self, hosts: &[u16]) -> Option<&[u16]> {
+        let helpers =
+            self.helpers.as_ref().filter(|helpers| !helpers.is_empty() && helpers.len() + hosts.len() > 2)?;
+        Some(&helpers[..helpers.len() / 2])
+    }
+
+    fn do_fewer_suffice(&self, hosts: &[u16], loads: &[ShardLoad]) -> bool {
+        let Some(helpers) = &self.helpers else { return false };
+        let next = self.fewer(hosts).map_or(vec![hosts[0]], |fewer| serving(hosts, fewer));
+        let sharing = if hosts.contains(&next[0]) { [hosts, helpers].concat() } else { helpers.clone() };
+        let lack_cores = sum(loads, helpers, |core| core.room) < ROOM_MIN * helpers.len()
+            && sum(loads, &sharing, |core| core.used) < usize::from(CoreLoad::WHOLE) * next.len() + GAIN_MIN;
+        lack_cores || sum(loads, &sharing, |core| core.busy) < LIGHT_MAX * next.len()
+    }
+
+    /// Takes on further shards if the serving ones are busy.
+    fn grow(&mut self, hosts: &[u16], loads: &[ShardLoad], connections: usize) {
+        let mut helpers = self.helpers.clone().unwrap_or_default();
+        let (present, core) = (serving(hosts, &helpers), |shard: &u16| loads[usize::from(*shard)].core);
+        let Some(busiest) = present.iter().map(core).max_by_key(|core| core.busy) else { return };
+        let factor = match sum(loads, &present, |core| core.busy) / present.len() {
+            SATURATED_MIN.. => 4,
+            BUSY_MIN.. => 2,
+            _ => 1,
+        };
+        let (count, shards) = (hosts.len() + helpers.len(), (0..).take(loads.len()));
+        let mut free = Vec::from_iter(shards.filter(|shard| {
+            100 * usize::from(core(shard).room) >= ROOM_PERCENT_MIN * usize::from(busiest.used)
+                && !hosts.contains(shard)
+                && !helpers.contains(shard)
+        }));
+        free.sort_by_key(|shard| std::cmp::Reverse(core(shard).room));
+        helpers.extend(
+            free.iter().take((count * factor).min(connections / CONNECTIONS_MIN).saturating_sub(count)),
+        );
+        if usize::from(busiest.busy) >= BUSY_MIN && hosts.len() + helpers.len() > 1 {
+            self.helpers = Some(helpers);
+        }
+    }
+}
+
+/// The transfers after which the `serving` shards have about as many busy connections each, and the others none.
+fn even_out(serving: &[u16], loads: &[ShardLoad]) -> Vec<Transfer> {
+    let total: usize = loads.iter().map(|load| load.connections).sum();
+    // The first shards take the remainder.
+    let share_of = |shard: u16| {
+        serving
+            .iter()
+            .position(|other| *other == shard)
+            .map_or(0, |place| total.saturating_sub(place).div_ceil(serving.len()))
+    };
+    let mut transfers = Vec::new();
+    let mut lacking = Vec::from_iter(
+        serving.iter().map(|to| (share_of(*to).saturating_sub(loads[usize::from(*to)].connections), *to)),
+    );
+    lacking.sort_unstable();
+    for (from, load) in (0..).zip(loads) {
+        let kept = share_of(from);
+        let mut excess = if load.connections > kept + kept / 4 { load.connections - kept } else { 0 };
+        while let Some((lack, to)) = lacking.pop_if(|_| excess > 0) {
+            let count = excess.min(lack);
+            transfers.push(Transfer { from, to, count });
+            lacking.extend((count < lack).then_some((lack - count, to)));
+            excess -= count;
+        }
+    }
+    transfers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node with one group, whose connections each want `each` thousandths of a core.
+    struct Node {
+        spreading: Spreading,
+        connections: Vec<usize>,
+        room: u16,
+    }
+
+    impl Node {
+        fn new(shards: usize, connections: usize) -> Node {
+            Node {
+                spreading: Spreading::default(),
+                connections: [vec![connections], vec![0; shards - 1]].concat(),
+                room: 1000,
+            }
+        }
+
+        /// Returns how many shards have connections after some reviews.
+        fn run(&mut self, reviews: u32, each: usize) -> usize {
+            for _ in 0..reviews {
+                let load = |&connections: &usize| {
+                    let busy = u16::try_from((connections * each).min(1000)).unwrap();
+                    let used = if self.room < 1000 { busy / 4 } else { busy };
+                    ShardLoad {
+                        core: CoreLoad { busy, used, room: self.room.min(1000 - busy) },
+                        connections: connections * each.min(1),
+                    }
+                };
+                match self.spreading.review(&[0], &Vec::from_iter(self.connections.iter().map(load))) {
+                    None => {}
+                    Some(Directive::GoHome) => {
+                        self.connections[0] = self.connections.iter_mut().map(std::mem::take).sum()
+                    }
+                    Some(Directive::Spread(all)) => {
+                        for Transfer { from, to, count } in all {
+                            self.connections[usize::from(from)] -= count;
+                            self.connections[usize::from(to)] += count;
+                        }
+                    }
+                }
+            }
+            self.connections.iter().filter(|count| **count > 0).count()
+        }
+    }
+
+    #[test]
+    fn a_full_load_has_all_helpers_after_five_reviews_and_keeps_them_through_a_pause() {
+        let mut node = Node::new(64, 630);
+        assert_eq!((node.run(5, 200), node.connections[0]), (63, 0));
+        assert_eq!([node.run(50, 200), node.run(50, 0), node.run(60, 0)], [63, 63, 1]);
+    }
+
+    #[test]
+    fn a_load_has_only_the_shards_that_it_needs() {
+        let mut node = Node::new(64, 300);
+        assert_eq!([2, 5, 10, 1].map(|each| node.run(100, each)), [1, 3, 7, 1]);
+    }
+
+    #[test]
+    fn few_connections_and_a_machine_without_free_cores_stay_at_the_host() {
+        assert_eq!(Node::new(8, 7).run(20, 1000), 1);
+        let mut node = Node::new(2, 50);
+        assert_eq!(node.run(20, 100), 2);
+        node.room = 100;
+        assert_eq!([node.run(15, 100), node.run(3, 100)], [1, 1]);
+    }
+}
