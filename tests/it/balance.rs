@@ -115,8 +115,19 @@ fn connections_follow_their_keys_to_the_new_shard_and_keep_their_state() {
     let cluster = start(Options { nodes: 1, groups: Some(1), shards: 2, args, ..Options::default() });
     let (client, target) = (&mut connect(cluster.address(1)), cluster.address(1).to_string());
     let id = lines(client, "SELECT 3; CLIENT SETNAME mine; SET d 7; CLIENT ID");
+    // The connection of a backup stays with its files.
+    let saving = std::cell::RefCell::new(connect(cluster.address(1)));
+    assert_eq!(lines(&mut saving.borrow_mut(), "RINGRAFT FILES 1").error_code(), None);
     regroup(&cluster, "split 1");
-    work_until(client, |_| "GET d; GET d".to_owned(), || relocated(&cluster) == 1);
+    work_until(
+        client,
+        |_| "GET d; GET d".to_owned(),
+        || {
+            (0..100).for_each(|_| drop(lines(&mut saving.borrow_mut(), "GET d")));
+            relocated(&cluster) > 0
+        },
+    );
+    assert_eq!(relocated(&cluster), 1);
     let kept = ["CLIENT ID", "CLIENT GETNAME", "GET d"].map(|line| lines(client, line));
     assert_eq!(kept, [id, Value::Bulk("mine".into()), Value::Bulk("7".into())]);
     // The one key of this load is on one shard, and its four connections begin on both.

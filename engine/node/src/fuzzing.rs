@@ -29,7 +29,7 @@ pub type OpenedMessage = (Message, Range<usize>, Vec<(Index, Config)>);
 pub struct Opened {
     /// Messages with their entries.
     pub messages: Vec<OpenedMessage>,
-    /// Where proxied requests stand in the tail.
+    /// Where forwarded requests stand in the tail.
     pub calls: Vec<Range<usize>>,
     /// Where answers stand in the tail.
     pub replies: Vec<Range<usize>>,

@@ -20,7 +20,7 @@ use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::{Call, CallKind, Forwarder, Topic};
-pub use crate::base::wire::{Lane, Trace};
+pub use crate::base::wire::{Class, Lane, Trace};
 pub use machine::call::{CallAnswer, Outcome};
 pub use retry::Retried;
 pub(crate) use retry::Retry;
@@ -87,16 +87,26 @@ impl ReplyTo {
         if let ReplyTo::Peer { trace, .. } = self { trace } else { Trace::default() }
     }
 
-    /// Whether the request is an [independent](Ticket::is_independent) read.
     #[inline]
-    pub(crate) fn is_independent(self) -> bool {
-        if let ReplyTo::Client(ticket) = self { ticket.is_independent } else { self.trace().is_independent }
+    pub(crate) fn class(&self) -> Class {
+        match self {
+            ReplyTo::Client(Ticket { class, .. }) | ReplyTo::Peer { trace: Trace { class, .. }, .. } => {
+                *class
+            }
+            _ => Class::InOrder,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_independent(&self) -> bool {
+        self.class() == Class::IndependentRead
     }
 
     /// The node that has confirmed the leader for this read, if one has.
     #[inline]
-    pub(crate) fn witness(self) -> Option<NodeId> {
-        self.origin().filter(|_| self.trace().forwarder == Forwarder::Witness).map(|(node, _)| node)
+    pub(crate) fn witness(&self) -> Option<NodeId> {
+        let ReplyTo::Peer { node, trace, .. } = self else { return None };
+        (trace.forwarder == Forwarder::Witness && trace.is_traced()).then_some(*node)
     }
 
     /// The outcome of a request that was not applied and whose bytes are gone. The origin of a traced one has them, and tries again.

@@ -162,10 +162,14 @@ mod tests {
         };
         let trace = |awaited| Trace::new(Some(Term(3)), awaited);
         assert_eq!(
-            [0, 1, 5, 8, u16::MAX].map(|awaited| window(trace(awaited).kept())),
+            [0, 1, 5, 8, u16::MAX]
+                .map(|awaited| window(Trace { forwarder: Forwarder::Guest, ..trace(awaited) })),
             [1, 2, 8, 16, u64::MAX].map(Some)
         );
-        assert_eq!((window(trace(5)), trace(5).kept().is_stale_in(Term(3))), (None, false));
+        assert_eq!(
+            (window(trace(5)), Trace { forwarder: Forwarder::Guest, ..trace(5) }.is_stale_in(Term(3))),
+            (None, false)
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use raft::GroupId;
 use runtime::SocketId;
 
-use super::ReplyTo;
+use super::{Class, ReplyTo};
 
 /// Names a request of a front.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,8 +16,8 @@ pub struct Ticket {
     pub purpose: Purpose,
     /// The request has a place in its connection's order across groups, so the connection can retry it as a transaction.
     pub is_ordered: bool,
-    /// It is a plain read, and its connection has only such reads open. So it need not wait for writes that are not committed.
-    pub is_independent: bool,
+    /// Its place among the requests of other connections.
+    pub class: Class,
     /// The shard of the front, while the request is at another one.
     pub origin: Option<u16>,
 }
@@ -65,7 +65,7 @@ impl Ticket {
     /// The ticket of a new request.
     #[inline]
     pub fn new(socket: SocketId, reply: u64, purpose: Purpose) -> Ticket {
-        Ticket { socket, reply, purpose, is_ordered: false, is_independent: false, origin: None }
+        Ticket { socket, reply, purpose, is_ordered: false, class: Class::InOrder, origin: None }
     }
 
     /// The ticket of a request that no reply waits for. It sorts behind all replies.

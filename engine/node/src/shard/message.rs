@@ -11,8 +11,7 @@ use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
 
-/// The capacity of a shard's mailbox: a few turns' worth, so that a burst fits and a stuck shard soon causes
-/// back-pressure.
+/// The capacity of a shard's mailbox, in which a burst of new connections fits. The limits of the senders' clients bound the parcels.
 pub(crate) const MAILBOX_MESSAGES_MAX: usize = 8192;
 
 /// A message from another thread of this process.

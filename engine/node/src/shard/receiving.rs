@@ -125,9 +125,10 @@ impl<D: Disk> Shard<D> {
         true
     }
 
-    /// Whether the disk answers. Else the shard stays out of pre-votes, as it would begin elections that it cannot finish.
+    /// Whether the disk answers within an election timeout. Else the shard stays out of pre-votes, as it
+    /// would begin elections that it cannot finish.
     fn can_store_vote(&self) -> bool {
-        self.log.is_healthy(self.turn.now, self.turn.settings.options.election_timeout)
+        self.log.is_healthy(self.turn.now, 2 * self.turn.settings.options.election_timeout)
     }
 
     fn handle_note(&mut self, link: usize, note: Note) {

@@ -12,10 +12,10 @@ use redis::{Broadcast, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use super::Clients;
+use super::bodies::Requests;
 use super::connection::spreading::Directive;
 use super::messaging::broadcasts::Reach;
 use super::messaging::notices::called_node;
-use super::requests::Requests;
 use super::shared::Shared;
 use crate::setup::RedisSetup;
 use node::app::{Events, Fed, SharedSetup};

@@ -11,6 +11,7 @@
 //! | `messaging` | subscriptions, invalidations and broadcasts |
 //! | `operators` | the commands that watch or pause other clients, and the statistics |
 
+mod bodies;
 mod connection;
 mod cross_group;
 mod front;

@@ -166,8 +166,19 @@ pub struct Trace {
     pub(crate) awaited: u16,
     pub(crate) lane: Lane,
     pub(crate) forwarder: Forwarder,
-    /// See [`Ticket::is_independent`](crate::request::Ticket::is_independent).
-    pub(crate) is_independent: bool,
+    pub(crate) class: Class,
+}
+
+/// Whether a request may pass others at its leader, or be passed.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Class {
+    /// It waits for all earlier writes, and all later reads wait for it.
+    #[default]
+    InOrder,
+    /// A client's command that may write, and that no other client depends on before it commits.
+    PlainWrite,
+    /// A plain read whose connection has only such reads open. It passes the plain writes that are not committed.
+    IndependentRead,
 }
 
 /// The requests of one node that keep their order when one of them waits for a lock. Connections may share a lane.

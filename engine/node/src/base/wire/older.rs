@@ -218,7 +218,7 @@ impl OlderCall {
             _ => Lane::Connection(lane),
         };
         let forwarder = if term_tag & GUEST == 0 { Forwarder::Replica } else { Forwarder::Guest };
-        let trace = Trace { term_tag: term_tag & !GUEST, awaited, lane, forwarder, is_independent: false };
+        let trace = Trace { term_tag: term_tag & !GUEST, awaited, lane, forwarder, ..Trace::default() };
         Some((Call { sequence, group, time_left_us, bytes, trace, version, kind }, request))
     }
 }

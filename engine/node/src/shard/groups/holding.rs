@@ -83,7 +83,7 @@ impl Groups {
         for number in self.numbers().filter(|_| table.placing.is_placed()) {
             self.follow_holders(turn, number);
             let replica = &mut self.replicas[number];
-            replica.review_leader(turn);
+            replica.router.review_leader(turn);
             replica.poll(turn, peers);
             replica.serve_guests(turn.now, peers, true);
             if let Some(holders) = table
@@ -219,7 +219,7 @@ impl Groups {
         if let Some(number) =
             self.number_of(group).filter(|number| self.replicas[*number].router.guest().is_some())
         {
-            self.replicas[number].hear(turn, leader, bulletin);
+            self.replicas[number].router.hear(turn, leader, bulletin);
             self.replicas[number].poll(turn, peers);
             self.mark_dirty(number);
         }
@@ -237,7 +237,7 @@ impl Groups {
         if let Some(number) = self.number_of(portion.poll.group) {
             let replica = &mut self.replicas[number];
             self.outputs
-                .extend(replica.take_portion(turn, portion).map(|fed| Output::Fed(replica.group, fed)));
+                .extend(replica.router.take_events(turn, portion).map(|fed| Output::Fed(replica.group, fed)));
             replica.poll(turn, peers);
         }
     }

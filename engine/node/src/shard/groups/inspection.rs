@@ -64,8 +64,8 @@ impl Replica {
             holding.is_placed() && holding.is_held(),
             "each holder can feed guests"
         );
-        // A dirty replica may not have followed its core yet.
-        let may_lead = raft.is_leader() || self.is_dirty;
+        // A dirty replica may not have followed its core yet, and a removed leader resigns only as the turn sends.
+        let may_lead = raft.is_leader() || self.is_dirty || !raft.config().voters.contains(&raft.node());
         assert!(
             may_lead || self.leader().is_none() && self.reads.is_empty(),
             "a leader's state ends with its term"

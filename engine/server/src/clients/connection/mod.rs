@@ -1,6 +1,7 @@
 //! One client's connection: its input, its replies, its back-pressure and its timeouts.
 
 pub(super) mod accept;
+mod carried;
 pub(super) mod closing;
 pub(super) mod errors;
 pub(super) mod ids;
@@ -21,7 +22,7 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
-use crate::clients::messaging::carried::Carried;
+use carried::Carried;
 use errors::REFUSED;
 use input::InputBuffer;
 use node::base::io::Action;

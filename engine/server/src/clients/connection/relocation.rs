@@ -6,6 +6,7 @@ use std::any::Any;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use node::directory::Directory;
 use raft::Time;
 use redis::Session;
 use redis::spanning::ACROSS;
@@ -15,8 +16,8 @@ use super::input::InputBuffer;
 use super::spreading::{Directive, ShardLoad, Spreading};
 use super::{Connection, Usage, WrittenGroups};
 use crate::clients::Clients;
+use crate::clients::bodies::Requests;
 use crate::clients::front::Message;
-use crate::clients::requests::Requests;
 use node::base::io::Action;
 use node::request::RequestHead;
 use node::shard::front::Host;
@@ -38,19 +39,25 @@ pub(crate) struct Affinity {
     next_reply: u64,
     busy_until: Time,
     stays_until: Time,
+    is_pinned: bool,
     /// The shard to which it is about to go.
     pub(super) leaves_for: Option<u16>,
+}
+
+impl Affinity {
+    /// Keeps the connection at this shard, which holds the files of a backup in its name.
+    pub(crate) fn pin(&mut self) {
+        self.is_pinned = true;
+    }
 }
 
 /// What a shard does with its connections.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Rule {
-    /// All groups are on one shard, where they go.
-    #[default]
-    OneHost,
     /// Each goes to the shard of its requests.
-    SeveralHosts,
-    /// Shard 0 moves them.
+    #[default]
+    Home,
+    /// Shard 0 moves them. They go to the shard of their requests only as far as the shards stay even.
     Spread,
 }
 
@@ -58,6 +65,7 @@ enum Rule {
 #[derive(Default)]
 pub(crate) struct Relocation {
     rule: Rule,
+    has_several_hosts: bool,
     spreading: Spreading,
     leavers: Vec<SocketId>,
     /// This turn has taken all input of the clients.
@@ -74,6 +82,15 @@ impl Relocation {
     #[inline]
     pub(crate) fn note_input(&mut self) {
         self.has_all_input = !self.leavers.is_empty();
+    }
+
+    /// Whether one more connection may go to its host, even if all shards send theirs at once. A host keeps room for new clients.
+    fn may_send(&self, directory: &Directory, [from, to]: [u16; 2], clients_max: u64) -> bool {
+        let [own, theirs] =
+            [from, to].map(|shard| directory.shard(shard).busy_connections.load(Relaxed) as u64);
+        let even = if self.rule == Rule::Spread { (own + own / 4).saturating_sub(theirs) } else { u64::MAX };
+        let room = (clients_max / 4 * 3).saturating_sub(directory.metrics(to).clients.get());
+        room.min(even).div_ceil(directory.placement.shards.into()) > self.leavers.len() as u64
     }
 
     fn send(&mut self, client: &mut Connection, to: u16) {
@@ -97,6 +114,7 @@ impl Connection {
         let is_ending = self.closing || self.ended || self.protocol_error.is_some();
         self.session.is_plain()
             && self.suspended.is_none()
+            && !self.affinity.is_pinned
             && !self.is_paused
             && !self.is_redirect_target
             && !is_ending
@@ -119,29 +137,27 @@ impl Clients {
         {
             return;
         }
-        if own.rule != Rule::Spread {
-            own.rule = if hosts.len() == 1 { Rule::OneHost } else { Rule::SeveralHosts };
-        }
-        let mut busy = 0;
+        own.has_several_hosts = hosts.len() > 1;
+        let (mut busy, clients_max) = (0, self.view.clients_max().0);
         for client in self
             .connections
             .iter_mut()
             .filter(|client| !self.view.is_own_port(client.session.local_address.port()))
         {
-            let affinity = &mut client.affinity;
+            let (can_relocate, affinity) = (client.can_relocate(), &mut client.affinity);
             if std::mem::replace(&mut affinity.next_reply, client.replies.next()) != client.replies.next() {
                 affinity.busy_until = now + BUSY_FOR;
             }
-            busy += usize::from(now < affinity.busy_until);
-            let home = match own.rule {
-                Rule::Spread => None,
-                _ if !hosts.contains(&self.shard) => Some(hosts[busy % hosts.len()]),
-                Rule::OneHost => None,
-                Rule::SeveralHosts => affinity.shard.filter(|shard| {
+            busy += usize::from(can_relocate && now < affinity.busy_until);
+            let home = match hosts.contains(&self.shard) {
+                true => affinity.shard.filter(|shard| {
                     affinity.in_a_row >= TURNS_MIN && now >= affinity.stays_until && hosts.contains(shard)
                 }),
+                false => (own.rule == Rule::Home).then(|| hosts[busy % hosts.len()]),
             };
-            if let Some(home) = home.filter(|home| *home != self.shard && client.is_movable(now)) {
+            if let Some(home) = home.filter(|home| *home != self.shard && client.is_movable(now))
+                && own.may_send(&self.directory, [self.shard, home], clients_max)
+            {
                 own.send(client, home);
             }
         }
@@ -168,7 +184,7 @@ impl Clients {
     /// Does this shard's part of what shard 0 has decided.
     pub(crate) fn follow_directive(&mut self, directive: &Directive) {
         let (now, own) = (self.connections.now, &mut self.relocation);
-        let Directive::Spread(transfers) = directive else { return own.rule = Rule::default() };
+        let Directive::Spread(transfers) = directive else { return own.rule = Rule::Home };
         own.rule = Rule::Spread;
         let targets = transfers
             .iter()
@@ -185,7 +201,7 @@ impl Clients {
 
     /// Notes to which shards the requests of a turn go.
     pub(crate) fn note_hosts(&mut self, requests: &Requests<'_>) {
-        if self.relocation.rule != Rule::SeveralHosts {
+        if !self.relocation.has_several_hosts {
             return;
         }
         let socket_of = |head: &RequestHead| head.reply_to.ticket().map(|ticket| ticket.socket);

@@ -11,7 +11,7 @@ use runtime::SocketId;
 use super::Connection;
 use super::closing::Service;
 use super::errors::is_refusal;
-use crate::clients::requests::{RequestBody, Requests};
+use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::shared::Shared;
 use node::directory::Directory;
 use node::members::Table;

@@ -23,9 +23,9 @@ use runtime::SocketId;
 use runtime::pulse::Task;
 
 use crate::clients::Clients;
+use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::Suspension;
 use crate::clients::connection::table::Connections;
-use crate::clients::requests::{RequestBody, Requests};
 use crate::clients::shared::Shared;
 use crate::transactions::{Company, Coordinator, Item, Link, Output, StepId, Transaction};
 use node::options::budget;

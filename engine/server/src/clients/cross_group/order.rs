@@ -12,7 +12,7 @@ use redis::Command;
 use redis::spanning::ACROSS;
 use runtime::SocketId;
 
-use crate::clients::requests::{RequestBody, Requests};
+use crate::clients::bodies::{RequestBody, Requests};
 use crate::transactions::{Company, Item};
 use node::request::{Kind, Outcome, Purpose, ReplyTo, RequestHead, Ticket, encoded};
 

@@ -2,7 +2,7 @@
 
 use redis::{Command, SLOT_COUNT, key_slot};
 
-use crate::clients::requests::{RequestBody, Requests};
+use crate::clients::bodies::{RequestBody, Requests};
 use node::balance::{Sample, Traffic};
 use node::request::RequestHead;
 

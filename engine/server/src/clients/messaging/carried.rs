@@ -5,81 +5,13 @@
 //! (`ranks.rs`).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use redis::activity::script_lines;
-use redis::{Broadcast, Carrying, ClientsAsk, ClusterView};
+use redis::{Carrying, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use crate::clients::Clients;
-use crate::clients::connection::replies::ReplyQueue;
-use node::request::{Outcome, Purpose, ReplyTo, Ticket};
-
-/// Messages follow unconfirmed ones of their connection only below this number of open broadcasts on the shard, and within these
-/// bytes. More could overfill the links, which would lose them.
-const UNDER_WAY_MAX: usize = 128;
-const UNDER_WAY_BYTES_MAX: usize = 32 << 10;
-
-/// An answer whose reply waits for its messages.
-struct Held {
-    to: Ticket,
-    reply: Vec<u8>,
-    /// `None`: they are on their way.
-    messages: Option<Broadcast>,
-    /// Their group, if they have a rank.
-    group: Option<u32>,
-    bytes: usize,
-}
-
-/// The held answers of one connection, by reply number.
-#[derive(Default)]
-pub(crate) struct Carried {
-    held: BTreeMap<u64, Held>,
-    bytes: usize,
-}
-
-impl Carried {
-    /// The memory of the held answers.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Adds to `out` the messages before which no reply is open, but for those of the same group that are on their way. The shard has
-    /// `open` broadcasts beside those in `out`.
-    #[inline]
-    pub(crate) fn send_due(
-        &mut self,
-        socket: SocketId,
-        replies: &ReplyQueue,
-        open: usize,
-        out: &mut Vec<(Broadcast, ReplyTo)>,
-    ) {
-        if self.held.is_empty() {
-            return;
-        }
-        let (mut from, mut before, mut bytes) = (replies.first(), None::<Option<u32>>, 0);
-        for (&reply, held) in &mut self.held {
-            bytes += held.bytes;
-            let has_room = open + out.len() < UNDER_WAY_MAX && bytes <= UNDER_WAY_BYTES_MAX;
-            let may_follow = before.is_none_or(|group| group.is_some() && group == held.group && has_room);
-            let is_early = !may_follow || (from..reply).any(|earlier| replies.is_open(earlier));
-            if is_early && !runtime::mutant!("messages.sent_on_arrival") {
-                return;
-            }
-            out.extend(
-                held.messages.take().map(|messages| {
-                    (messages, ReplyTo::Client(Ticket::new(socket, reply, Purpose::Messages)))
-                }),
-            );
-            (from, before) = (reply + 1, Some(held.group));
-        }
-    }
-
-    /// The messages that are not sent yet, in their order.
-    pub(crate) fn into_unsent(self) -> impl Iterator<Item = Broadcast> {
-        self.held.into_values().filter_map(|held| held.messages)
-    }
-}
+use node::request::{Outcome, ReplyTo, Ticket};
 
 impl Clients {
     /// Takes an answer that carries counts or messages. The messages of a client that has left are sent at once, for its command has taken effect.
@@ -104,13 +36,8 @@ impl Clients {
         let Some(index) = self.connections.find(socket) else {
             return self.messaging.broadcasts.push((messages, ReplyTo::Nobody));
         };
-        let (client, bytes) = (&mut self.connections[index], answer.len());
-        let group = if let Broadcast::Several(_, Some(rank)) = messages { Some(rank.group) } else { None };
-        client.carried.bytes += bytes;
-        client
-            .carried
-            .held
-            .insert(reply, Held { to, reply: rest.to_vec(), messages: Some(messages), group, bytes });
+        let client = &mut self.connections[index];
+        client.carried.hold(to, rest.to_vec(), messages, answer.len());
         if self.has_groups {
             client.carried.send_due(
                 socket,
@@ -119,12 +46,7 @@ impl Clients {
                 &mut self.messaging.broadcasts,
             );
             // Messages that wait for another group give up their rank. Else two pipelines could wait for each other.
-            if let Some(Held { messages: Some(messages), group, .. }) = client.carried.held.get_mut(&reply) {
-                *group = None;
-                self.messaging
-                    .broadcasts
-                    .extend(messages.give_up_rank().map(|empty| (empty, ReplyTo::Nobody)));
-            }
+            self.messaging.queue(client.carried.give_up_rank(reply).map(|empty| (empty, ReplyTo::Nobody)));
         }
         self.connections.touch(index);
     }
@@ -133,9 +55,8 @@ impl Clients {
     #[cold]
     pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64) {
         let Some(index) = self.connections.find(socket) else { return };
-        let carried = &mut self.connections[index].carried;
-        let Some(held) = carried.held.remove(&reply) else { return };
-        carried.bytes -= held.bytes;
-        self.on_answer(held.to, Outcome::Done, Cow::Owned(held.reply));
+        if let Some((to, reply)) = self.connections[index].carried.release(reply) {
+            self.on_answer(to, Outcome::Done, Cow::Owned(reply));
+        }
     }
 }

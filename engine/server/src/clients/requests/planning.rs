@@ -7,14 +7,14 @@ use redis::activity::CommandLog;
 use redis::table::{Flag, ReplyClass, Row};
 
 use super::parsing::{Parsed, ParsedCommand};
-use super::{RequestBody, Requests};
 use crate::clients::Clients;
+use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::limits;
 use crate::clients::connection::table::request_kind;
 use crate::clients::connection::{Connection, INITIAL_WINDOW, Suspension};
 use crate::clients::suspended::setup;
 use node::request::files::FilesRequest;
-use node::request::{Form, Purpose, ReplyTo, RequestHead, Ticket};
+use node::request::{Class, Form, Purpose, ReplyTo, RequestHead, Ticket};
 use node::shard::front::StoreRequest;
 use redis::{Asked, ClusterView, Command, Plan, Ranges, Request, Way, plan};
 
@@ -226,6 +226,7 @@ impl Clients {
             }
             Plan::TakeSnapshots if client.session.last_command == crate::admin::MOMENT => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
+                client.affinity.pin();
                 self.has_groups = true;
                 self.spanning.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
             }
@@ -239,6 +240,7 @@ impl Clients {
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {
+                client.affinity.pin();
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 let reply_to = ReplyTo::whole(socket, reply);
                 let request = FilesRequest {
@@ -374,12 +376,13 @@ fn reserve_answer(
         client.read_speculatively(reply, form, request);
     }
     let purpose = if is_speculative { Purpose::Speculative(form) } else { Purpose::Whole(form) };
-    let is_plain_read = matches!(request.way(), Way::Read)
-        && !matches!(request.command, Command::Watch { .. } | Command::WatchMore { .. });
-    ReplyTo::Client(Ticket {
-        is_independent: is_plain_read && client.note_read(reply),
-        ..Ticket::new(client.socket, reply, purpose)
-    })
+    let class = match request.command {
+        _ if request.may_write() => Class::PlainWrite,
+        Command::Watch { .. } | Command::WatchMore { .. } => Class::InOrder,
+        _ if matches!(request.way(), Way::Read) && client.note_read(reply) => Class::IndependentRead,
+        _ => Class::InOrder,
+    };
+    ReplyTo::Client(Ticket { class, ..Ticket::new(client.socket, reply, purpose) })
 }
 
 #[inline]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::{GroupId, Time};
 
 use crate::clients::Clients;
-use crate::clients::requests::{RequestBody, Requests};
+use crate::clients::bodies::{RequestBody, Requests};
 use node::request::control::{replicas_in_answer, replicas_request};
 use node::request::{Kind, ReplyTo, RequestHead};
 use redis::Gather;

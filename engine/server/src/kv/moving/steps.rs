@@ -41,7 +41,7 @@ pub(crate) enum Move<'a> {
     Fill { round: u64, shift_ms: i64, records: &'a [u8] },
     /// A read that gives the leader the watches of the keys that have come. They hold once the slots are its own.
     Watch { shift_ms: i64, watches: &'a [u8] },
-    /// A read that answers the [ends](redis::Ranking::ends) of the leader's ranks. A transaction that publishes sends it too, and the next.
+    /// A read that answers the [ends](redis::Ranking::ends) of the leader's ranks. A transaction that publishes also sends it, and `AwaitRanks`.
     LastRanks,
     /// A read that has the leader's next messages wait for these encoded ranks.
     AwaitRanks(&'a [u8]),

@@ -82,7 +82,7 @@ impl<D: Disk> Applier<'_, D> {
         for number in numbers {
             let replica = &mut self.groups.replicas[*number];
             replica.tune(self.turn, &conditions);
-            replica.router.want_writers(conditions.tells_changes.then_some(self.turn.shard));
+            replica.router.writers().wanted_on = conditions.tells_changes.then_some(self.turn.shard);
         }
     }
 

@@ -17,13 +17,16 @@ mod screening;
 mod time;
 
 use net::slot::Redirect;
+use raft::{NodeId, Time};
 use runtime::Disk;
 
 use super::Groups;
-use super::router::Cause;
-use crate::request::{Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Retry, encoded};
+use super::router::{Cause, Hop, Target};
+use crate::request::{
+    Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Retry, Unanswered, encoded,
+};
 use crate::shard::log::ShardLog;
-use crate::shard::peers::Peers;
+use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
 
 /// Groups whose log state is prefetched at once: about the reads that a processor has in flight.
@@ -147,6 +150,56 @@ impl<D: Disk> Intake<'_, D> {
         }
     }
 
+    /// Has a group's router forward requests, and returns how many it has taken.
+    fn forward(&mut self, number: usize, target: Target, requests: &[Offer<'_>]) -> usize {
+        let replica = &mut self.groups.replicas[number];
+        let Some(link) = self.peers.for_group(target.node, replica.group) else { return 0 };
+        let unix_ms = replica.unix_ms(self.peers, self.turn.now).unwrap_or(0);
+        if target.is_guest && self.turn.directory.has_tracking_clients() {
+            replica.poll(self.turn, self.peers);
+        }
+        let hop =
+            Hop { target, link, unix_ms, standing: replica.raft.standing(), has_locks: replica.has_locks };
+        let (count, lacks_room) = replica.router.forward(self.turn, self.peers, hop, requests);
+        self.groups.lacked_room |= lacks_room;
+        count
+    }
+
+    /// Asks a leader about the forwarded writes that are in doubt.
+    fn resolve_doubts(&mut self, number: usize, target: Target) {
+        let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
+        let head = RequestHead::new(
+            replica.group,
+            Kind::Control,
+            ReplyTo::Nobody,
+            Time(now.0 + self.turn.settings.deadline_us),
+        );
+        match replica.router.forwarded().inquiry(target.term.unwrap_or(replica.raft.term())) {
+            _ if replica.router.is_backing_off(target.node, now) => {}
+            None => replica.router.ask_for_fence(self.peers, target, head),
+            Some(inquiry) if target.node == self.turn.node() => replica
+                .router
+                .take_own_outcomes(replica.outcomes(target.node, inquiry), &mut self.turn.answers),
+            Some(inquiry) => replica.router.inquire(self.peers, target, head, inquiry),
+        }
+    }
+
+    /// Handles the answer of the node `from` to a forwarded request.
+    pub(crate) fn handle_reply(&mut self, from: NodeId, answered: Answered<'_>) {
+        if let Some(number) = self.groups.number_of(answered.head.group) {
+            self.groups[number].router.handle_reply(self.turn, from, answered);
+            self.groups.mark_dirty(number);
+        }
+    }
+
+    /// Handles a forwarded request that gets no answer.
+    pub(crate) fn handle_unanswered(&mut self, request: Unanswered) {
+        if let Some(number) = self.groups.number_of(request.head.group) {
+            self.groups[number].router.handle_unanswered(request, &mut self.turn.answers);
+            self.groups.mark_dirty(number);
+        }
+    }
+
     /// Offers a replica's held requests again, while its leader takes them.
     pub(crate) fn retry_held(&mut self, number: usize) {
         self.groups.replicas[number].settle_route(&mut self.turn.answers);
@@ -160,7 +213,7 @@ impl<D: Disk> Intake<'_, D> {
             }
             let Some(target) = replica.target(self.turn) else { return };
             if !replica.router.is_open_to(target) || replica.router.is_backing_off(target.node, now) {
-                return self.ask_for_fence(number, target);
+                return self.resolve_doubts(number, target);
             }
             let (mut some, rest) = replica.router.take_portion();
             let sent = self.send_to_leader(number, &some.iter().map(Request::offer).collect::<Offers<'_>>());

@@ -270,7 +270,7 @@ impl Feed {
     }
 
     /// The events for a poll behind the first of `entries`, up to the last one or until they have `bytes_max`.
-    pub(crate) fn portion(
+    pub(super) fn portion(
         &self,
         node: NodeId,
         poll: Poll,

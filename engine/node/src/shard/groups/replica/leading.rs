@@ -11,7 +11,7 @@ use super::reads::{Confirmation, Position};
 use super::waiters::Waiter;
 use super::{Replica, record_bytes_max};
 use crate::app::{Cost, Intake, Matter, Verdict};
-use crate::request::{Encode, Kind, Lane, Offer, ReplyTo, RequestHead, encoded};
+use crate::request::{Class, Encode, Kind, Offer, ReplyTo, RequestHead, encoded};
 
 /// Longer commands are never taken for no-ops.
 const NO_OP_BYTES_MAX: usize = 256;
@@ -182,10 +182,8 @@ impl Replica {
                     if head.reply_to != ReplyTo::Nobody {
                         self.waiters.add(Waiter { id, to: head.reply_to, deadline: head.deadline });
                     }
-                    // A transaction's clients are answered before its Commit is applied, and reads depend on time entries.
-                    if matches!(head.reply_to.lane(), Lane::Node | Lane::Step)
-                        && !runtime::mutant!("read.passes_steps")
-                    {
+                    // Clients rely on a Commit, a time entry or the pop of a blocked client before it is applied.
+                    if head.reply_to.class() != Class::PlainWrite && !runtime::mutant!("read.passes_steps") {
                         self.reads.set_barrier(next);
                     }
                     (next, written) = (next.next(), written + 1);
@@ -225,11 +223,11 @@ impl Replica {
             && unix_ms.is_some()
             && raft.term_at(committed) == Some(at.term);
         let visible = if may_pass {
+            runtime::assert_in_tests!(reads.barrier() <= at.index);
             committed.max(reads.barrier()).max(waiters.given_up_in(at.term))
         } else {
             at.index
         };
-        runtime::assert_in_tests!(visible <= at.index);
         reads.push(*head, confirmation, Position { at, visible, unix_ms: unix_ms.unwrap_or(0) }, |out| {
             let start = out.len();
             out.resize(start + body.encoded_bytes(), 0);

@@ -3,13 +3,14 @@
 
 pub(crate) mod annexes;
 pub(crate) mod applying;
+mod claiming;
 pub(crate) mod decisions;
 mod deferred_reads;
 mod deposed;
 pub(crate) mod feed;
-mod for_guests;
 mod group_clock;
 mod growth;
+mod guests;
 mod handing_over;
 pub(crate) mod leading;
 mod leases;

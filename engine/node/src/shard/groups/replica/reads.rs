@@ -9,7 +9,7 @@
 //! - A lease holds, if lease reads are on. The answer is tentative until the clock is read again after the
 //!   read ran, and is taken back if the lease has ended by then.
 //!
-//! An [independent](crate::request::Ticket::is_independent) read may pass the entries that were not committed at its arrival, and
+//! An [independent](crate::request::Class) read may pass the plain writes that were not committed at its arrival, and
 //! the reads that wait for those. No read passes an independent one, which keeps each connection's order.
 
 use std::collections::VecDeque;
@@ -167,7 +167,7 @@ impl ReadQueue {
         });
     }
 
-    /// Notes the decided commands that the newest reads answer. A plain read has none, and an independent one is left out.
+    /// Notes the decided commands that the newest reads of the ordered line answer. A plain read has none.
     pub(crate) fn note_commands(&mut self, commands: Vec<Option<Vec<u8>>>) {
         for (read, command) in self.ordered.reads.iter_mut().rev().zip(commands.into_iter().rev()) {
             read.command = command.map(Vec::into);
@@ -221,7 +221,10 @@ impl ReadQueue {
                 let Some(place) = answer(read.head.reply_to, query) else { return false };
                 let read = line.pop_front();
                 self.answered.push(read.head.deadline);
-                if matches!(read.confirmation, Confirmation::Lease(_)) && !next_commits {
+                // An answer behind a tentative one is taken back with it, or it could show the older state.
+                if !next_commits
+                    && (matches!(read.confirmation, Confirmation::Lease(_)) || !self.tentative.is_empty())
+                {
                     self.tentative.push((place, read));
                 }
             }
@@ -344,7 +347,7 @@ mod tests {
 
     fn push_independent(reads: &mut ReadQueue, query: &[u8], confirmation: Confirmation) {
         let ticket = crate::request::Ticket {
-            is_independent: true,
+            class: crate::request::Class::IndependentRead,
             ..ReplyTo::whole(runtime::SocketId::NONE, 0).ticket().unwrap()
         };
         let head = RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Client(ticket), Time(9));
@@ -364,6 +367,17 @@ mod tests {
         assert_eq!(served(&mut reads, 4, false), NONE);
         assert_eq!(served(&mut reads, 5, false), [2]);
         assert_eq!(served(&mut reads, 7, false), [EXPIRED, 1]);
+    }
+
+    #[test]
+    fn a_witnessed_answer_is_taken_back_with_the_leased_one_before_it() {
+        let mut reads = ReadQueue::default();
+        push_independent(&mut reads, &[1], Confirmation::Lease(ReadId(1)));
+        push_independent(&mut reads, &[2], Confirmation::Witness);
+        reads.confirm(ReadId(1));
+        assert_eq!(served(&mut reads, 5, false), [1, 2]);
+        reads.retry_tentative(ReadId(2), |_| {});
+        assert_eq!(served(&mut reads, 7, true), [1, 2]);
     }
 
     #[test]

@@ -16,7 +16,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use raft::{EntryId, Index, NodeId, Term, Time};
+use raft::{EntryId, Index, NodeId, Standing, Term, Time};
 
 use crate::request::feed::Inquiry;
 use crate::request::{Kind, Outcome, Request, RequestHead, Silence};
@@ -31,6 +31,16 @@ pub(crate) struct Target {
     pub(crate) term: Option<Term>,
     /// They are sent by a guest, so the replicas keep their replies.
     pub(crate) is_guest: bool,
+}
+
+/// Where requests are forwarded to, and the state of this node's replica then.
+#[derive(Clone, Copy)]
+pub(crate) struct Hop {
+    pub(crate) target: Target,
+    pub(crate) link: usize,
+    pub(crate) unix_ms: u64,
+    pub(crate) standing: Standing,
+    pub(crate) has_locks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +190,7 @@ impl Forwarded {
 
     /// The place of a request in the list.
     #[inline]
-    pub(super) fn find(&self, sequence: u64) -> Option<usize> {
+    pub(crate) fn find(&self, sequence: u64) -> Option<usize> {
         let first = self.list.front()?.sequence;
         if sequence <= first {
             return (sequence == first).then_some(0);
@@ -195,7 +205,7 @@ impl Forwarded {
     }
 
     /// Forgets the oldest requests, as far as they have their outcomes. This changes the places.
-    pub(super) fn forget_ended(&mut self) {
+    pub(crate) fn forget_ended(&mut self) {
         while let Some(open) =
             self.list.front().filter(|open| matches!(open.state, State::Done | State::Refused))
             && !runtime::mutant!("request.return_forgotten")
@@ -211,7 +221,7 @@ impl Forwarded {
     }
 
     /// A copy of a request, and the group's time when it was forwarded.
-    pub(super) fn request(&self, place: usize) -> (Request, u64) {
+    pub(crate) fn request(&self, place: usize) -> (Request, u64) {
         let Open { head, unix_ms, start, bytes, .. } = self.list[place];
         let start = start - self.dropped_bytes;
         (Request { head, bytes: self.bytes.range(start..start + bytes).copied().collect() }, unix_ms)
@@ -264,7 +274,7 @@ impl Forwarded {
     }
 
     /// The term of traced requests.
-    pub(super) fn term(&self) -> Option<Term> {
+    pub(crate) fn term(&self) -> Option<Term> {
         self.target?.term
     }
 
@@ -297,6 +307,11 @@ impl Forwarded {
 
     pub(crate) fn inquiry_is_sent(&mut self, sequence: u64) {
         self.inquiry = Some(sequence);
+    }
+
+    /// The entry up to which a leader has told a guest all outcomes.
+    pub(super) fn inquired(&self) -> EntryId {
+        self.inquired
     }
 
     /// Ends the open inquiry if it is the request `sequence`, and returns whether it is.
@@ -407,25 +422,25 @@ impl Forwarded {
     }
 
     /// The head of a request that has no outcome yet.
-    pub(super) fn open_head(&self, place: usize) -> Option<RequestHead> {
+    pub(crate) fn open_head(&self, place: usize) -> Option<RequestHead> {
         let Open { head, state, .. } = self.list[place];
         matches!(state, State::Awaited | State::InDoubt | State::Returned).then_some(head)
     }
 
     /// Notes that this replica answers a request itself.
-    pub(super) fn claim(&mut self, place: usize) {
+    pub(crate) fn claim(&mut self, place: usize) {
         self.set(place, State::Done);
     }
 
     /// Notes that a request's entry is here without its reply. Returns whether the leader may still send that.
-    pub(super) fn await_reply(&mut self, place: usize) -> bool {
+    pub(crate) fn await_reply(&mut self, place: usize) -> bool {
         let may_come = self.list[place].state == State::Awaited;
         self.set(place, if may_come { State::Applied } else { State::Done });
         may_come
     }
 
     /// The places of the requests that one follows on its connection, newest first, back to the last that has taken effect.
-    pub(super) fn predecessors(&self, place: usize) -> Vec<usize> {
+    pub(crate) fn predecessors(&self, place: usize) -> Vec<usize> {
         let Some(connection) = self.list[place].head.reply_to.connection() else { return Vec::new() };
         let earlier = self.list.range(..place).enumerate().rev();
         let own = earlier.filter(|(_, open)| open.head.reply_to.connection() == Some(connection));

@@ -4,8 +4,8 @@
 //! One connection's requests for one group take effect in the order sent. So nothing overtakes a held request, and the target
 //! changes only after every request to the old one has its outcome.
 
+mod as_guest;
 mod barriers;
-mod claiming;
 mod forwarded;
 mod forwarding;
 mod guest;
@@ -21,7 +21,7 @@ use crate::shard::answers::Answers;
 use crate::shard::turn::Turn;
 use barriers::Barriers;
 use forwarded::Forwarded;
-pub(crate) use forwarded::Target;
+pub(crate) use forwarded::{Hop, Target};
 use guest::Guest;
 use writers::Writers;
 
@@ -122,9 +122,14 @@ impl Router {
         self.barriers.answer(request, answers);
     }
 
-    /// Takes this shard's number while some client of the node wants to know who changes keys.
-    pub(crate) fn want_writers(&mut self, on: Option<u16>) {
-        self.writers.wanted_on = on;
+    pub(crate) fn writers(&mut self) -> &mut Writers {
+        &mut self.writers
+    }
+
+    /// The forwarded requests, for a replica that answers some of them itself.
+    pub(crate) fn claims(&mut self) -> &mut Forwarded {
+        self.has_claimed = true;
+        &mut self.forwarded
     }
 
     /// Notes that the group does long work at `now`. Its requests get a whole deadline from then on.

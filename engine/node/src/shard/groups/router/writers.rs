@@ -31,7 +31,7 @@ impl Writers {
     }
 
     /// The client of a request, after all earlier ones are forgotten.
-    pub(super) fn find(&mut self, request: (Term, u64)) -> Option<ReplyTo> {
+    pub(crate) fn find(&mut self, request: (Term, u64)) -> Option<ReplyTo> {
         while self.forwarded.front().is_some_and(|(oldest, _)| *oldest < request) {
             self.forwarded.pop_front();
         }

@@ -1,8 +1,9 @@
-//! What a replica does for the nodes that are guests of its group.
+//! What a replica does for the guests of its group, and while its own node is one.
 
 use raft::{EntryId, NodeId, Time};
 
 use super::Replica;
+use crate::app::Fed;
 use crate::request::bulletin::Bulletin;
 use crate::request::feed::{Inquiry, Outcomes};
 use crate::shard::peers::Peers;
@@ -26,6 +27,30 @@ impl Replica {
             dataset: self.dataset,
             counts: self.measured.0.clone(),
         }
+    }
+
+    /// Makes the node a guest, which begins with what this replica knows.
+    pub(crate) fn become_guest(&mut self, turn: &Turn) {
+        self.router.become_guest(turn, self.group, self.raft.leader(), self.bulletin(turn));
+    }
+
+    /// Ends the node's time as a guest if it can. Returns the events that its clients lack.
+    pub(crate) fn end_as_guest(&mut self, turn: &Turn) -> Option<Fed> {
+        let applied = self.raft.applied_index();
+        self.router.end_as_guest(turn, applied, |poll| {
+            Some(self.feed.as_ref()?.portion(
+                turn.node(),
+                poll,
+                poll.after..=applied,
+                usize::MAX,
+                &self.machine,
+            ))
+        })
+    }
+
+    /// Has a guest poll its leader.
+    pub(crate) fn poll(&mut self, turn: &Turn, peers: &mut Peers) {
+        self.router.poll(turn, peers, self.holding.stays());
     }
 
     /// Answers the inquiry of a guest at this leader.
