@@ -13,8 +13,6 @@ const fn row(name: &'static str, full_name: &'static str, arity: i8, front: redi
 
 const CHANGES: &str = "nondeterministic_output";
 
-pub(crate) const MOMENT: &str = "ringraft|moment";
-
 /// The commands beyond Redis's.
 pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
     .about("server", "7.0.0", "Commands beyond Redis")
@@ -40,7 +38,7 @@ pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
         row("member", "ringraft|member", -3, operate)
             .hints("", CHANGES)
             .about("", "7.0.0", "Changes the nodes and what they hold: ADD NODE=IP:PORT, REMOVE NODE, KEEP NODE, LIST, REPLICAS COUNT, MOVE GROUP FROM TO, CANCEL GROUP"),
-        row("moment", MOMENT, 2, moment)
+        row("moment", "ringraft|moment", 2, moment)
             .hints("", CHANGES)
             .about("", "7.0.0", "Saves all groups of this node at one moment, for RINGRAFT FILES on this connection"),
         row("read", "ringraft|read", 5, operate)
@@ -87,7 +85,7 @@ fn moment<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if ask.view.spans_groups()
         || !ask.view.ranges().has_several() && redis::spanning::SPANNING.allowed_at(ask.view.level()).is_ok()
     {
-        return Plan::TakeSnapshots;
+        return Plan::Cut;
     }
     net::resp::reply::array_header(ask.out, 0);
     Plan::Done
@@ -115,7 +113,7 @@ fn carry_out<'a>(operation: Result<Operation, String>, ask: Ask<'a, '_>) -> Plan
             Plan::Ask(Asked { group, way, bytes }, Gather::words(in_words))
         }
         Ok(Operation::Files(asked)) => Plan::Files(asked),
-        Ok(Operation::CheckpointAll) => Plan::TakeSnapshots,
+        Ok(Operation::CheckpointAll) => Plan::CheckpointAll,
         Ok(Operation::Status) => Plan::Status(&ask.args[2..]),
         Err(error) => refuse(ask.out, format_args!("{error}")),
     }
@@ -128,7 +126,7 @@ mod tests {
     use net::handshake::Address;
     use net::resp::Proto;
     use node::members::{Ask as Question, Command, Members, Verdict};
-    use node::request::control::transfer_request;
+    use node::request::control::Control;
     use raft::{GroupId, NodeId};
     use redis::{FilesAsk, READ_BYTES_MAX, Redirect, Session, plan};
     use std::time::Duration;
@@ -168,7 +166,7 @@ mod tests {
         assert_eq!((list.way, list.bytes), (Way::Read, Question::List.encode()));
         let (transfer, _) = asked("RINGRAFT TRANSFER 3 2").unwrap();
         assert_eq!((transfer.group, transfer.way), (GroupId(3), Way::Control));
-        assert_eq!(transfer.bytes, transfer_request(NodeId(2)));
+        assert_eq!(transfer.bytes, Control::Transfer(NodeId(2)).encode());
     }
 
     #[test]

@@ -18,9 +18,7 @@ use node::members::{Ask, Command, Member, Members, Verdict};
 use node::observe::metrics::{self, Metric};
 use node::observe::status::EngineStatus;
 use node::request::CallAnswer;
-use node::request::control::{
-    ControlAnswer, OLDER_LEADER, VERSION_REQUEST, raise_request, transfer_request, version_in_answer,
-};
+use node::request::control::{Control, ControlAnswer, OLDER_LEADER, version_in_answer};
 use node::request::{Kind, Outcome};
 
 /// How long the rise of a version may take, through an election.
@@ -134,7 +132,7 @@ impl Engine {
         if !self.running.directory.table().has(group) {
             return Err(TransferError::NoSuchGroup(group));
         }
-        Ok(self.link.ask(group, Kind::Control, transfer_request(NodeId(to))))
+        Ok(self.link.ask(group, Kind::Control, Control::Transfer(NodeId(to)).encode()))
     }
 
     /// Raises the feature level of the cluster, once every member runs a release that supports `to`. From then on the cluster may
@@ -145,7 +143,7 @@ impl Engine {
     /// # Errors
     /// See [`UpgradeError`].
     pub fn upgrade(&self, to: Level) -> impl Future<Output = Result<(), UpgradeError>> + Send + use<> {
-        let asked = self.link.ask(GroupId(0), Kind::Control, raise_request(to));
+        let asked = self.link.ask(GroupId(0), Kind::Control, Control::RaiseLevel(to).encode());
         async move { raised(asked.await) }
     }
 
@@ -154,7 +152,7 @@ impl Engine {
     /// # Errors
     /// As [`Engine::upgrade`].
     pub fn upgrade_blocking(&self, to: Level) -> Result<(), UpgradeError> {
-        let asked = self.link.ask(GroupId(0), Kind::Control, raise_request(to));
+        let asked = self.link.ask(GroupId(0), Kind::Control, Control::RaiseLevel(to).encode());
         raised(asked.wait())
     }
 
@@ -178,7 +176,7 @@ impl Engine {
         async move {
             let began = Instant::now();
             while began.elapsed() < RAISE_WITHIN {
-                let asked = link.ask(GroupId(0), Kind::Control, VERSION_REQUEST.into());
+                let asked = link.ask(GroupId(0), Kind::Control, Control::RaiseVersion.encode());
                 if let (Outcome::Done, answer) = asked.await.ok_or(UpgradeError::Dead)? {
                     let version = version_in_answer(&answer).map_err(UpgradeError::NotYet)?;
                     if link.directory.machine.versions.get().current >= version {

@@ -14,7 +14,7 @@ use machine::call::completion::{Completer, Completion, completion};
 use node::directory::Directory;
 use node::observe::status::EngineStatus;
 use node::request::calls::Call;
-use node::request::control::serves_request;
+use node::request::control::Control;
 use node::request::{Kind, Outcome};
 
 /// Groups that are asked at a time: far fewer than a shard's mailbox holds.
@@ -207,10 +207,14 @@ impl Asked {
     fn ask(&self, groups: &[GroupId]) -> Result<Vec<GroupId>, ReadyError> {
         let link = NodeLink::new(Arc::clone(&self.directory), ANSWER_WITHIN);
         // With a fallback the call waits until a new cluster has compared its machines, as those of a typed handle do.
-        let fallback =
-            || self.directory.machine.has_versions.then(|| Fallback::new(Ok(serves_request())).into());
+        let fallback = || {
+            self.directory.machine.has_versions.then(|| Fallback::new(Ok(Control::Serves.encode())).into())
+        };
         let call = |id| {
-            link.ask_with(id, Kind::Control, serves_request(), |call| Call { fallback: fallback(), ..call })
+            link.ask_with(id, Kind::Control, Control::Serves.encode(), |call| Call {
+                fallback: fallback(),
+                ..call
+            })
         };
         let has_leader =
             |id: &GroupId| self.directory.groups.get(*id).is_some_and(|facts| facts.leader.is_some());

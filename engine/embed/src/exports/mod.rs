@@ -3,6 +3,8 @@
 #[cfg(feature = "redis")]
 pub mod kv;
 pub mod ordered;
+#[cfg(feature = "redis")]
+mod plan;
 pub mod state_machine;
 
 /// A node's data directory and identity, and checks of the addresses that it is given.
@@ -19,10 +21,11 @@ pub mod node {
 /// What a client's command means: everything between a parsed request and the groups it touches, without I/O.
 #[cfg(feature = "redis")]
 pub mod resp {
+    pub use super::plan::{Plan, plan};
     pub use redis::{
         Asked, Broadcast, Channels, ClientFilter, ClientsAsk, ClusterView, FilesAsk, Gather, Leader, Login,
-        Node, Place, Plan, READ_BYTES_MAX, REDIS_VERSION, Redirect, Request, Session, Statistics,
-        SubscriberCounts, Way, moved, node_id, plan, to_proto,
+        Node, Place, READ_BYTES_MAX, REDIS_VERSION, Redirect, Request, Session, Statistics, SubscriberCounts,
+        Way, moved, node_id, to_proto,
     };
 }
 

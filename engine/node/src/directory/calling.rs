@@ -9,7 +9,7 @@ use raft::{GroupId, Time};
 use super::Directory;
 use crate::request::Kind;
 use crate::request::calls::Call;
-use crate::request::control::serves_request;
+use crate::request::control::Control;
 
 impl Directory {
     /// A request that a group answers only while it serves. An `Ordered` machine gets a query that it does not know, so a quorum has
@@ -18,7 +18,7 @@ impl Directory {
         if self.machine.has_versions && self.takes_named() {
             (Kind::Read, vec![0])
         } else {
-            (Kind::Control, serves_request())
+            (Kind::Control, Control::Serves.encode())
         }
     }
 

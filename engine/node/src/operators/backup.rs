@@ -23,7 +23,7 @@ use crate::members::{Ask, Members};
 use crate::observe::status::EngineStatus;
 use crate::request::Kind;
 use crate::request::calls::Call;
-use crate::request::control::{FENCE_REQUEST, fence_in_answer};
+use crate::request::control::{Control, fence_in_answer};
 use crate::request::files::{FilesAnswer, GroupMoment, MOMENT_QUESTION};
 
 /// How long a group may be without a leader.
@@ -168,7 +168,8 @@ impl Backup<'_> {
         self.repeat(LEADER_WAIT, &format!("group {group} has no leader of this release"), || {
             let is_led = self.ask(GroupId(0), (Kind::Read, Ask::List.encode()))?.is_some()
                 && self.ask(group, self.directory.probe())?.is_some();
-            let fence = if is_led { self.ask(group, (Kind::Control, FENCE_REQUEST.into()))? } else { None };
+            let fence =
+                if is_led { self.ask(group, (Kind::Control, Control::Fence.encode()))? } else { None };
             Ok(fence.as_deref().and_then(fence_in_answer))
         })
     }

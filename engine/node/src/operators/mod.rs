@@ -16,9 +16,7 @@ use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
 use crate::members::{Ask, Command, PasswordChange, PlacingChange, REPLICAS, ReplicaMove, TableChange};
 use crate::request::Kind;
-use crate::request::control::{
-    BALANCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, raise_request, transfer_request,
-};
+use crate::request::control::Control;
 pub use words::files_in_words;
 use words::{
     balance_in_words, handover_in_words, list_in_words, upgrade_in_words, verdict_in_words, version_in_words,
@@ -97,8 +95,12 @@ impl Operation {
         Ok(match &*verb.to_ascii_lowercase() {
             b"on" => turn(true),
             b"off" => turn(false),
-            b"status" => Operation::Ask(GroupId(0), Kind::Control, BALANCE_REQUEST.into(), balance_in_words),
-            b"hold" => Operation::Ask(GroupId(0), Kind::Control, HOLD_REQUEST.into(), handover_in_words),
+            b"status" => {
+                Operation::Ask(GroupId(0), Kind::Control, Control::Balance.encode(), balance_in_words)
+            }
+            b"hold" => {
+                Operation::Ask(GroupId(0), Kind::Control, Control::HoldBalancer.encode(), handover_in_words)
+            }
             _ => return Err("ERR the word is ON, OFF, STATUS or HOLD".to_owned()),
         })
     }
@@ -136,7 +138,7 @@ impl Operation {
             (b"transfer", &[word, node]) => Operation::Ask(
                 group(word, 0, "a group")?,
                 Kind::Control,
-                transfer_request(parse_node(node)?),
+                Control::Transfer(parse_node(node)?).encode(),
                 handover_in_words,
             ),
             (b"skip", &[word, index]) => {
@@ -147,14 +149,14 @@ impl Operation {
                 change(Command::Skip { group, index: Index(index) })
             }
             (b"upgrade", &[word]) if is(word, "machine") => {
-                Operation::Ask(GroupId(0), Kind::Control, VERSION_REQUEST.into(), version_in_words)
+                Operation::Ask(GroupId(0), Kind::Control, Control::RaiseVersion.encode(), version_in_words)
             }
             (b"upgrade", &[word]) => {
                 let to = number(word)
                     .map(Level)
                     .filter(|to| *to >= Level::FIRST)
                     .ok_or("ERR a feature level is a number from 1 on")?;
-                Operation::Ask(GroupId(0), Kind::Control, raise_request(to), upgrade_in_words)
+                Operation::Ask(GroupId(0), Kind::Control, Control::RaiseLevel(to).encode(), upgrade_in_words)
             }
             (b"snapshot", []) => Operation::CheckpointAll,
             (b"snapshot", &[word]) => Operation::Files(FilesAsk::Save(of_files(word)?)),

@@ -10,37 +10,100 @@
 //! | raise the machine's version (group 0) | `[version 1][6]` | that version in 4 bytes, or the reason of a refusal |
 //! | how the balancer stands (group 0) | `[version 1][7]` | JSON |
 //! | hold the balancer (group 0) | `[version 1][8]` | |
-//! | what became of the requests of a guest? | `[version 1][9]`, an inquiry | their outcomes |
+//! | what became of the requests of a guest? | `[version 1][9][term 8][oldest 8][after 8]` | their outcomes |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
 use std::time::Duration;
 
-use raft::{Index, NodeId, Time};
+use raft::{Index, NodeId, Term, Time};
 
 use crate::base::level::Level;
 
 const VERSION: u8 = 1;
-const TRANSFER: u8 = 1;
-const RAISE: u8 = 2;
-const SERVES: u8 = 3;
-const REPLICAS: u8 = 4;
-
-/// Asks a group's leader where its log ends. The sender's earlier requests have their entries up to there, or never get any.
-pub const FENCE_REQUEST: [u8; 2] = [VERSION, 5];
-
-/// Asks the leader of group 0 to put the version of the machine in force that all members run.
-pub const VERSION_REQUEST: [u8; 2] = [VERSION, 6];
-/// Asks the leader of group 0 what its balancer finds, and what it waits for.
-pub const BALANCE_REQUEST: [u8; 2] = [VERSION, 7];
-/// Asks that balancer to begin no move for some seconds.
-pub const HOLD_REQUEST: [u8; 2] = [VERSION, 8];
-
-/// Stands in front of an [`Inquiry`](super::feed::Inquiry).
-pub(crate) const INQUIRY_REQUEST: [u8; 2] = [VERSION, 9];
 
 /// The limit for a wait for replicas, also one without a timeout. No idle connection lasts longer.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// A control request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Control {
+    /// Transfer the leadership to this node.
+    Transfer(NodeId),
+    /// Group 0: raise the cluster's feature level.
+    RaiseLevel(Level),
+    /// Does the leader serve requests? The outcome `Done` means yes, even from a release that does not know the request.
+    Serves,
+    /// How many other nodes have the leader's whole present log?
+    Replicas {
+        /// It answers once this many do.
+        wanted: u16,
+        /// Or after this time.
+        millis: u32,
+    },
+    /// Where does the log end? The sender's earlier requests have their entries up to there, or never get any.
+    Fence,
+    /// Group 0: put the version of the machine in force that all members run.
+    RaiseVersion,
+    /// Group 0: what does the balancer find, and what does it wait for?
+    Balance,
+    /// Group 0: have the balancer begin no move for some seconds.
+    HoldBalancer,
+    /// What has become of a guest's requests?
+    Inquiry(Inquiry),
+}
+
+/// Asks which requests of a term have entries, from the number `oldest` on. Those entries come `after` the given one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inquiry {
+    pub(crate) term: Term,
+    pub(crate) oldest: u64,
+    pub(crate) after: Index,
+}
+
+impl Control {
+    /// Its bytes.
+    pub fn encode(self) -> Vec<u8> {
+        let (tag, fields) = match self {
+            Control::Transfer(NodeId(to)) => (1, to.to_le_bytes().into()),
+            Control::RaiseLevel(Level(to)) => (2, to.to_le_bytes().into()),
+            Control::Serves => (3, Vec::new()),
+            Control::Replicas { wanted, millis } => {
+                (4, [&wanted.to_le_bytes()[..], &millis.to_le_bytes()].concat())
+            }
+            Control::Fence => (5, Vec::new()),
+            Control::RaiseVersion => (6, Vec::new()),
+            Control::Balance => (7, Vec::new()),
+            Control::HoldBalancer => (8, Vec::new()),
+            Control::Inquiry(Inquiry { term, oldest, after }) => {
+                (9, [term.0, oldest, after.0].map(u64::to_le_bytes).concat())
+            }
+        };
+        [&[VERSION, tag], &fields[..]].concat()
+    }
+
+    /// `None`: this release does not know the request.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Control> {
+        Some(match *bytes.strip_prefix(&[VERSION])? {
+            [1, low, high] => Control::Transfer(NodeId(u16::from_le_bytes([low, high]))),
+            [2, low, high] => Control::RaiseLevel(Level(u16::from_le_bytes([low, high]))),
+            [3] => Control::Serves,
+            [4, low, high, ref millis @ ..] => Control::Replicas {
+                wanted: u16::from_le_bytes([low, high]),
+                millis: u32::from_le_bytes(millis.try_into().ok()?),
+            },
+            [5] => Control::Fence,
+            [6] => Control::RaiseVersion,
+            [7] => Control::Balance,
+            [8] => Control::HoldBalancer,
+            [9, ref fields @ ..] => {
+                let [term, oldest, after] = fields.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
+                Control::Inquiry(Inquiry { term: Term(term), oldest, after: Index(after) })
+            }
+            _ => return None,
+        })
+    }
+}
 
 /// The result of a control request. Its byte is below 32, so that it never looks like a RESP error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,36 +129,16 @@ impl ControlAnswer {
             _ => ControlAnswer::NotUnderstood,
         }
     }
-}
 
-/// Asks a group's leader to transfer its leadership to `to`.
-pub fn transfer_request(to: NodeId) -> Vec<u8> {
-    let [low, high] = to.0.to_le_bytes();
-    vec![VERSION, TRANSFER, low, high]
-}
-
-/// Asks the leader of group 0 to raise the cluster's feature level.
-pub fn raise_request(to: Level) -> Vec<u8> {
-    let [low, high] = to.0.to_le_bytes();
-    vec![VERSION, RAISE, low, high]
-}
-
-/// The meaning of [`ControlAnswer::NotUnderstood`] as the answer to [`raise_request`].
-pub const OLDER_LEADER: &str =
-    "the node that leads the node directory (group 0) runs a release that supports level 1: update it first";
-
-pub(crate) fn raise_target(bytes: &[u8]) -> Option<Level> {
-    match bytes {
-        [VERSION, RAISE, low, high] => Some(Level(u16::from_le_bytes([*low, *high]))),
-        _ => None,
+    /// The answer that goes on with `rest`.
+    pub(crate) fn with(self, rest: &[u8]) -> Vec<u8> {
+        [&[self as u8], rest].concat()
     }
 }
 
-/// Asks a group's leader whether it serves requests.
-/// The outcome `Done` means yes, even from a release that does not know the request.
-pub fn serves_request() -> Vec<u8> {
-    vec![VERSION, SERVES]
-}
+/// The meaning of [`ControlAnswer::NotUnderstood`] as the answer to [`Control::RaiseLevel`].
+pub const OLDER_LEADER: &str =
+    "the node that leads the node directory (group 0) runs a release that supports level 1: update it first";
 
 /// Asks a group's leader how many other nodes have its whole present log.
 /// It answers once `wanted` nodes do, or after `timeout`. Returns the extended deadline and the request.
@@ -103,14 +146,7 @@ pub fn replicas_request(deadline: Time, wanted: u64, timeout: Option<Duration>) 
     let wanted = u16::try_from(wanted).unwrap_or(u16::MAX);
     let timeout = timeout.unwrap_or(REPLICAS_WAIT_MAX).min(REPLICAS_WAIT_MAX);
     let millis = u32::try_from(timeout.as_millis()).expect("an hour at most");
-    let bytes = [&[VERSION, REPLICAS][..], &wanted.to_le_bytes(), &millis.to_le_bytes()].concat();
-    (deadline + timeout, bytes)
-}
-
-pub(crate) fn replicas_wanted(bytes: &[u8]) -> Option<(u16, Duration)> {
-    let [VERSION, REPLICAS, low, high, millis @ ..] = bytes else { return None };
-    let millis = u32::from_le_bytes(millis.try_into().ok()?);
-    Some((u16::from_le_bytes([*low, *high]), Duration::from_millis(millis.into())))
+    (deadline + timeout, Control::Replicas { wanted, millis }.encode())
 }
 
 /// The number in an answer to [`replicas_request`], or `known` if the leader does not know the request.
@@ -122,12 +158,12 @@ pub fn replicas_in_answer(answer: &[u8], known: u16) -> u16 {
     }
 }
 
-/// The answer to [`FENCE_REQUEST`].
+/// The answer to [`Control::Fence`].
 pub(crate) fn fence_answer(last: Index) -> Vec<u8> {
-    [&[ControlAnswer::Begun as u8][..], &last.0.to_le_bytes()].concat()
+    ControlAnswer::Begun.with(&last.0.to_le_bytes())
 }
 
-/// The version in an answer to [`VERSION_REQUEST`].
+/// The version in an answer to [`Control::RaiseVersion`].
 ///
 /// # Errors
 /// A sentence that tells the operator what to do first.
@@ -139,17 +175,10 @@ pub fn version_in_answer(answer: &[u8]) -> Result<u32, String> {
     }
 }
 
-/// The index in an answer to [`FENCE_REQUEST`].
+/// The index in an answer to [`Control::Fence`].
 pub fn fence_in_answer(answer: &[u8]) -> Option<Index> {
     let index = answer.strip_prefix(&[ControlAnswer::Begun as u8])?;
     Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
-}
-
-pub(crate) fn transfer_target(bytes: &[u8]) -> Option<NodeId> {
-    match bytes {
-        [VERSION, TRANSFER, low, high] => Some(NodeId(u16::from_le_bytes([*low, *high]))),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -158,19 +187,28 @@ mod tests {
 
     #[test]
     fn requests_round_trip_and_other_bytes_are_rejected() {
-        assert_eq!(transfer_target(&transfer_request(NodeId(0x0102))), Some(NodeId(0x0102)));
-        for bytes in
-            [&b""[..], b"\x01\x01\x02", b"\x02\x01\x02\x01", b"\x01\x02\x02\x01", b"\x01\x01\x02\x01\x00"]
-        {
-            assert_eq!(transfer_target(bytes), None);
+        let inquiry = Inquiry { term: Term(2), oldest: 9, after: Index(7) };
+        let all = [
+            Control::Transfer(NodeId(0x0102)),
+            Control::RaiseLevel(Level(3)),
+            Control::Serves,
+            Control::Replicas { wanted: 2, millis: 7 },
+            Control::Fence,
+            Control::RaiseVersion,
+            Control::Balance,
+            Control::HoldBalancer,
+            Control::Inquiry(inquiry),
+        ];
+        for (tag, request) in (1..).zip(all) {
+            assert_eq!((request.encode()[1], Control::decode(&request.encode())), (tag, Some(request)));
         }
-        assert_eq!(raise_target(&raise_request(Level(0x0203))), Some(Level(0x0203)));
+        for bytes in [&[][..], &[1, 1, 2], &[2, 1, 2, 1], &[1, 1, 2, 1, 0], &[1, 9, 0], &[1, 10]] {
+            assert_eq!(Control::decode(bytes), None);
+        }
         assert_eq!(
-            (transfer_target(&raise_request(Level(2))), raise_target(&transfer_request(NodeId(2)))),
-            (None, None)
+            replicas_request(Time(5), 2, Some(Duration::from_millis(7))),
+            (Time(7005), vec![1, 4, 2, 0, 7, 0, 0, 0])
         );
-        let (deadline, asked) = replicas_request(Time(5), 2, Some(Duration::from_millis(7)));
-        assert_eq!((deadline, replicas_wanted(&asked)), (Time(7005), Some((2, Duration::from_millis(7)))));
         let answers: [&[u8]; 4] = [&[0, 2, 0], &[2], b"-TIMEOUT x", &[]];
         assert_eq!(answers.map(|answer| replicas_in_answer(answer, 1)), [2, 1, 0, 0]);
         for handover in [

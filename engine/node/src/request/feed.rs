@@ -2,7 +2,7 @@
 
 use raft::{EntryId, GroupId, Index, Term};
 
-use super::control::{ControlAnswer, INQUIRY_REQUEST};
+use super::control::ControlAnswer;
 use crate::members::encoding::{Fields, Malformed, put_long_bytes, put_u32, put_u64};
 
 /// Whether a guest wants to know which keys change.
@@ -38,14 +38,6 @@ pub(crate) struct Portion {
     pub(crate) lacks_changes: bool,
     /// Each event, with the guest's own request if that has caused it.
     pub(crate) events: Vec<(Option<Traced>, Vec<u8>)>,
-}
-
-/// Asks which requests of a term have entries, from the number `oldest` on. Those entries come `after` the given one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Inquiry {
-    pub(crate) term: Term,
-    pub(crate) oldest: u64,
-    pub(crate) after: Index,
 }
 
 /// The answer to an inquiry.
@@ -104,25 +96,6 @@ impl Portion {
     }
 }
 
-impl Inquiry {
-    /// The control request, which ends with `[term 8][oldest 8][after 8]`.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = INQUIRY_REQUEST.to_vec();
-        [self.term.0, self.oldest, self.after.0].into_iter().for_each(|number| put_u64(&mut out, number));
-        out
-    }
-
-    /// `None`: the request is another one.
-    pub(crate) fn decode(request: &[u8]) -> Option<Inquiry> {
-        let mut fields = Fields(request.strip_prefix(&INQUIRY_REQUEST)?);
-        Some(Inquiry {
-            term: Term(fields.u64().ok()?),
-            oldest: fields.u64().ok()?,
-            after: Index(fields.u64().ok()?),
-        })
-    }
-}
-
 impl Outcomes {
     /// The control answer: both entries, `[complete 1]`, and the replies, each `[number 8][is there 1]` and its bytes if so.
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -171,8 +144,6 @@ mod tests {
             (0..bytes.len()).all(|end| Portion::read(&mut Fields(&bytes[..end])).as_ref() != Ok(&portion))
         );
 
-        let inquiry = Inquiry { term: Term(2), oldest: 9, after: Index(7) };
-        assert_eq!(Inquiry::decode(&inquiry.encode()), Some(inquiry));
         let (last, replies) = (EntryId::new(Term(3), Index(8)), vec![(9, Some(b"+OK".to_vec())), (10, None)]);
         let outcomes = Outcomes { last, applied: EntryId::ZERO, are_complete: true, replies };
         let bytes = outcomes.encode();

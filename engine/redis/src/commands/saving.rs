@@ -34,11 +34,7 @@ pub(super) const ROWS: &[Row] = &[
         "1.0.0",
         "Confirms that all acknowledged writes are on disk",
     ),
-    admin("sync", 1, |_| Plan::TakeSnapshots).about(
-        "server",
-        "1.0.0",
-        "Sends all keys and functions as an RDB file",
-    ),
+    admin("sync", 1, |_| Plan::Sync).about("server", "1.0.0", "Sends all keys and functions as an RDB file"),
 ];
 
 fn save_in_background<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
@@ -46,7 +42,7 @@ fn save_in_background<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         return syntax_error(ask.out);
     }
     reply::simple(ask.out, "Background saving started");
-    Plan::TakeSnapshots
+    Plan::CheckpointAll
 }
 
 fn configure<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

@@ -68,9 +68,12 @@ pub enum Plan<'a> {
     Status(&'a [&'a [u8]]),
     /// CONFIG RESETSTAT: the reply is written; what is counted for INFO starts anew.
     ResetStatistics,
-    /// RINGRAFT SNAPSHOT, BGSAVE and SYNC: every group of this node is to be saved. SYNC then gets the data; the others do not
-    /// wait, and get `OK` unless their reply is written.
-    TakeSnapshots,
+    /// RINGRAFT SNAPSHOT and BGSAVE: every group of this node is to be saved. The client gets `OK` unless its reply is written.
+    CheckpointAll,
+    /// SYNC: the client gets all data as a file. Its next commands wait for that.
+    Sync,
+    /// RINGRAFT MOMENT: all groups are saved at one consistent cut, for a backup.
+    Cut,
     /// RINGRAFT FILES, READ and SNAPSHOT GROUP: this shard's files of a group are asked for; its answer is the reply.
     Files(FilesAsk),
 }

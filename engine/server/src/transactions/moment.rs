@@ -13,7 +13,7 @@ use redis::spanning::Needs;
 
 use super::Output;
 use super::link::{Link, MALFORMED, Trouble};
-use node::request::control::{FENCE_REQUEST, fence_in_answer};
+use node::request::control::{Control, fence_in_answer};
 use node::request::files::{ClientId, FilesAnswer, FilesRequest, GroupMoment, MomentStep};
 use node::request::{Kind, Outcome, ReplyTo};
 
@@ -79,7 +79,7 @@ async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<Vec<Group
             link.ticket(group),
             Kind::Control,
             RangeVersion::ANY,
-            FENCE_REQUEST.into(),
+            Control::Fence.encode(),
         ))
     });
     for (group, answer) in link.answers(Result::is_err).await {

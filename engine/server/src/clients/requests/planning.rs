@@ -133,9 +133,7 @@ impl Clients {
                 self.begin_staging(command.client, command.end, asked, gather)
             }
             Plan::Migrate(migration) => self.begin_migration(command, migration),
-            Plan::TakeSnapshots if self.connections[command.client].session.last_command == "sync" => {
-                self.begin_sync(command.client, command.end, previous)
-            }
+            Plan::Sync => self.begin_sync(command.client, command.end, previous),
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
@@ -155,7 +153,9 @@ impl Clients {
         let client = &mut self.connections[command.client];
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
-            Plan::Block(_) | Plan::Migrate(_) | Plan::ChangeSetup(_) => unreachable!("they suspend"),
+            Plan::Block(_) | Plan::Sync | Plan::Migrate(_) | Plan::ChangeSetup(_) => {
+                unreachable!("they suspend")
+            }
             Plan::Broadcast(broadcast, gather) => {
                 let reply = client.replies.reserve();
                 client.gathering.push((reply, gather));
@@ -207,7 +207,7 @@ impl Clients {
             Plan::Wait { replicas, timeout } => {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
             }
-            Plan::ResetStatistics | Plan::TakeSnapshots | Plan::Files(_) | Plan::Status(_) => {
+            Plan::ResetStatistics | Plan::Cut | Plan::CheckpointAll | Plan::Files(_) | Plan::Status(_) => {
                 self.carry_out_on_node(command.client, plan)
             }
         }
@@ -224,13 +224,13 @@ impl Clients {
                 }
                 client.replies.push(&self.scratch, &mut client.out);
             }
-            Plan::TakeSnapshots if client.session.last_command == crate::admin::MOMENT => {
+            Plan::Cut => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.affinity.pin();
                 self.has_groups = true;
                 self.spanning.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
             }
-            Plan::TakeSnapshots => {
+            Plan::CheckpointAll => {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
                     self.store_requests.push_front(StoreRequest::CheckpointAll);
                 }

@@ -131,7 +131,7 @@ impl FakeCluster {
         let watched = self.session.watch().map(|watch| watch.slots.to_vec()).unwrap_or_default();
         let plan = plan(&mut self.session, args, &self.view, &mut out);
         match self.in_transaction(plan, &watched, &mut out) {
-            Plan::Done | Plan::ResetStatistics | Plan::TakeSnapshots => {}
+            Plan::Done | Plan::ResetStatistics | Plan::CheckpointAll | Plan::Sync | Plan::Cut => {}
             Plan::Files(_) => reply::bulk(&mut out, b"files"),
             Plan::Close => self.closed = true,
             Plan::One(request) => {

@@ -486,7 +486,7 @@ fn waits_and_statuses_are_passed_to_the_engine() {
     assert!(matches!(plan(&mut session, &reset, &view, &mut out), Plan::ResetStatistics));
     assert_eq!(out, b"+OK\r\n");
     let snapshot: [&[u8]; 2] = [b"RINGRAFT", b"SNAPSHOT"];
-    assert!(matches!(plan(&mut session, &snapshot, &view, &mut out), Plan::TakeSnapshots));
+    assert!(matches!(plan(&mut session, &snapshot, &view, &mut out), Plan::CheckpointAll));
 }
 
 #[test]

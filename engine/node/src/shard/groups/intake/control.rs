@@ -8,11 +8,7 @@ use runtime::Disk;
 use super::Intake;
 use crate::base::level::Level;
 use crate::members::Command;
-use crate::request::control::{
-    BALANCE_REQUEST, ControlAnswer, FENCE_REQUEST, HOLD_REQUEST, VERSION_REQUEST, fence_answer, raise_target,
-    replicas_wanted, serves_request, transfer_target,
-};
-use crate::request::feed::Inquiry;
+use crate::request::control::{Control, ControlAnswer, fence_answer};
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
 use crate::shard::groups::replica::ReplicasWaiter;
 
@@ -21,85 +17,68 @@ const OWN_DEADLINE: Duration = Duration::from_secs(2);
 
 impl<D: Disk> Intake<'_, D> {
     /// Answers a control request at a replica that leads.
-    pub(crate) fn control(&mut self, replica: usize, (head, body): Offer<'_>) {
-        let bytes = encoded(body);
-        if let Some(to) = raise_target(&bytes)
-            .filter(|_| head.group == GroupId(0) && self.turn.settings.supports > Level::FIRST)
-        {
-            let (handover, reason) = match self.raise_level(to) {
-                Ok(()) => (ControlAnswer::Begun, String::new()),
-                Err(reason) => (ControlAnswer::Refused, reason),
-            };
-            let answer = [&[handover as u8], reason.as_bytes()].concat();
-            return self
-                .turn
-                .answers
-                .push(head.reply_to, Outcome::Done, |out| out.extend_from_slice(&answer));
-        }
-        if bytes == VERSION_REQUEST && head.group == GroupId(0) {
-            return self.raise_version(head.reply_to);
-        }
-        if (bytes == BALANCE_REQUEST || bytes == HOLD_REQUEST) && head.group == GroupId(0) {
-            let mut answer = vec![ControlAnswer::Begun as u8];
-            if bytes == HOLD_REQUEST {
-                self.groups.balancer.hold(self.turn.now);
-            } else {
-                let (balancer, options) = (&self.groups.balancer, &self.turn.settings.options);
-                answer.extend(
-                    crate::observe::balance::json(balancer, &self.turn.directory, options, self.turn.now)
-                        .bytes(),
-                );
+    pub(crate) fn control(&mut self, number: usize, (head, body): Offer<'_>) {
+        let is_known = |request: &Control| {
+            self.turn.settings.supports > Level::FIRST
+                || !matches!(request, Control::RaiseLevel(_) | Control::Replicas { .. })
+        };
+        let (replica, to, now) = (&mut self.groups.replicas[number], head.reply_to, self.turn.now);
+        let answer = match (Control::decode(&encoded(body)).filter(is_known), to) {
+            (Some(Control::Replicas { wanted, millis }), _) => {
+                let (index, until) = (replica.raft.last(), now + Duration::from_millis(millis.into()));
+                return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
             }
-            return self.turn.answers.push_bytes(head.reply_to, Outcome::Done, answer.into());
+            (Some(Control::Inquiry(inquiry)), ReplyTo::Peer { node, .. }) => {
+                replica.parked().fence(to);
+                Some(replica.outcomes(node, inquiry).encode())
+            }
+            (Some(Control::Fence), _) => {
+                replica.parked().fence(to);
+                Some(fence_answer(replica.raft.last()))
+            }
+            // Until it has applied an entry of its own term, its state may lack acknowledged writes.
+            (Some(Control::Serves), _) => {
+                (replica.applied().term == replica.raft.term()).then(|| ControlAnswer::Begun.with(&[]))
+            }
+            (Some(Control::Transfer(node)), _) if node == self.turn.node() => {
+                Some(ControlAnswer::Begun.with(&[]))
+            }
+            (Some(Control::Transfer(node)), _) => match replica.raft.transfer(now, node) {
+                Ok(()) => Some(ControlAnswer::Begun.with(&[])),
+                Err(TransferError::NotAVoter { .. }) => Some(ControlAnswer::NotAVoter.with(&[])),
+                Err(_) => None,
+            },
+            (Some(request), _) if head.group == GroupId(0) => self.control_cluster(request),
+            _ => Some(ControlAnswer::NotUnderstood.with(&[])),
+        };
+        match answer {
+            Some(answer) => self.turn.answers.push_bytes(to, Outcome::Done, answer.into()),
+            None => self.turn.answers.fail(to, Outcome::Refused),
         }
-        if let Some((wanted, timeout)) =
-            replicas_wanted(&bytes).filter(|_| self.turn.settings.supports > Level::FIRST)
-        {
-            let (to, until) = (head.reply_to, self.turn.now + timeout);
-            let replica = &mut self.groups.replicas[replica];
-            let index = replica.raft.last();
-            return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
-        }
-        if let (Some(inquiry), ReplyTo::Peer { node, .. }) = (Inquiry::decode(&bytes), head.reply_to) {
-            let replica = &mut self.groups.replicas[replica];
-            replica.parked().fence(head.reply_to);
-            return self.turn.answers.push_bytes(
-                head.reply_to,
-                Outcome::Done,
-                replica.outcomes(node, inquiry).encode().into(),
-            );
-        }
-        self.answer_in_raft(replica, head, &bytes);
+        self.groups.mark_dirty(number);
     }
 
-    /// Answers a control request that concerns only the replica's core.
-    fn answer_in_raft(&mut self, replica: usize, head: &RequestHead, bytes: &[u8]) {
-        if bytes == FENCE_REQUEST {
-            self.groups[replica].parked().fence(head.reply_to);
-            return self.turn.answers.push_bytes(
-                head.reply_to,
-                Outcome::Done,
-                fence_answer(self.groups[replica].raft.last()).into(),
-            );
-        }
-        let raft = &mut self.groups.replicas[replica].raft;
-        // Until it has applied an entry of its own term, its state may lack acknowledged writes.
-        if bytes == serves_request() && raft.term_at(raft.applied_index()) != Some(raft.term()) {
-            return self.turn.answers.fail(head.reply_to, Outcome::Refused);
-        }
-        let handover = match transfer_target(bytes) {
-            None if bytes == serves_request() => ControlAnswer::Begun,
-            None => ControlAnswer::NotUnderstood,
-            Some(to) if to == self.turn.node() => ControlAnswer::Begun,
-            Some(to) => match raft.transfer(self.turn.now, to) {
-                Ok(()) => ControlAnswer::Begun,
-                Err(TransferError::NotAVoter { .. }) => ControlAnswer::NotAVoter,
-                Err(_) => return self.turn.answers.fail(head.reply_to, Outcome::Refused),
+    /// Answers a request about the whole cluster, at the leader of group 0.
+    fn control_cluster(&mut self, request: Control) -> Option<Vec<u8>> {
+        Some(match request {
+            Control::RaiseLevel(to) => match self.raise_level(to) {
+                Ok(()) => ControlAnswer::Begun.with(&[]),
+                Err(reason) => ControlAnswer::Refused.with(reason.as_bytes()),
             },
-        };
-        self.turn.answers.push(head.reply_to, Outcome::Done, |out| out.push(handover as u8));
-
-        self.groups.mark_dirty(replica);
+            Control::RaiseVersion => self.raise_version()?,
+            Control::HoldBalancer => {
+                self.groups.balancer.hold(self.turn.now);
+                ControlAnswer::Begun.with(&[])
+            }
+            Control::Balance => {
+                let (balancer, options) = (&self.groups.balancer, &self.turn.settings.options);
+                ControlAnswer::Begun.with(
+                    crate::observe::balance::json(balancer, &self.turn.directory, options, self.turn.now)
+                        .as_bytes(),
+                )
+            }
+            _ => ControlAnswer::NotUnderstood.with(&[]),
+        })
     }
 
     /// Proposes to raise the cluster's feature level. The error says why that is impossible.
@@ -111,19 +90,15 @@ impl<D: Disk> Intake<'_, D> {
         Ok(())
     }
 
-    /// Proposes to put the version in force that all members run.
-    fn raise_version(&mut self, to: ReplyTo) {
-        let answer =
-            match self.groups.members().map(|members| members.raise_version(|node| self.peers.boot_of(node)))
-            {
-                Some(Ok((version, command))) => {
-                    command.iter().for_each(|command| self.propose_to_members(command));
-                    [&[ControlAnswer::Begun as u8][..], &version.to_le_bytes()].concat()
-                }
-                Some(Err(Some(reason))) => [&[ControlAnswer::Refused as u8], reason.as_bytes()].concat(),
-                _ => return self.turn.answers.fail(to, Outcome::Refused),
-            };
-        self.turn.answers.push_bytes(to, Outcome::Done, answer.into());
+    /// Proposes to put the version in force that all members run. `None`: that is not known yet.
+    fn raise_version(&mut self) -> Option<Vec<u8>> {
+        Some(match self.groups.members()?.raise_version(|node| self.peers.boot_of(node)) {
+            Ok((version, command)) => {
+                command.iter().for_each(|command| self.propose_to_members(command));
+                ControlAnswer::Begun.with(&version.to_le_bytes())
+            }
+            Err(reason) => ControlAnswer::Refused.with(reason?.as_bytes()),
+        })
     }
 
     /// Sends a command to group 0. Its answer is dropped.

@@ -10,7 +10,8 @@ use smallvec::SmallVec;
 
 use super::machine::Machine;
 use crate::app::Addressee;
-use crate::request::feed::{Changes, Inquiry, Outcomes, Poll, Portion, Traced};
+use crate::request::control::Inquiry;
+use crate::request::feed::{Changes, Outcomes, Poll, Portion, Traced};
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
 
 /// Events are kept for one to two times this long, and a poll for this long.

@@ -5,7 +5,8 @@ use raft::{EntryId, NodeId, Time};
 use super::Replica;
 use crate::app::Fed;
 use crate::request::bulletin::Bulletin;
-use crate::request::feed::{Inquiry, Outcomes};
+use crate::request::control::Inquiry;
+use crate::request::feed::Outcomes;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
 

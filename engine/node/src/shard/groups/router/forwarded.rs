@@ -18,7 +18,7 @@ use std::collections::{HashMap, VecDeque};
 
 use raft::{EntryId, Index, NodeId, Standing, Term, Time};
 
-use crate::request::feed::Inquiry;
+use crate::request::control::Inquiry;
 use crate::request::{Kind, Outcome, Request, RequestHead, Silence};
 
 /// The capacity for bytes that an empty list keeps.

@@ -4,8 +4,8 @@ use raft::{NodeId, Standing};
 
 use super::{Cause, Hop, Router, Target};
 use crate::base::wire::Forwarder;
-use crate::request::control::{FENCE_REQUEST, fence_in_answer};
-use crate::request::feed::{Inquiry, Outcomes};
+use crate::request::control::{Control, Inquiry, fence_in_answer};
+use crate::request::feed::Outcomes;
 use crate::request::{Kind, Lane, Offer, Outcome, RequestHead, Trace, Unanswered, origin};
 use crate::shard::answers::Answers;
 use crate::shard::peers::{Answered, Peers};
@@ -55,7 +55,7 @@ impl Router {
 
     /// Asks a leader what has become of the requests that this node has forwarded as a guest.
     pub(crate) fn inquire(&mut self, peers: &mut Peers, target: Target, head: RequestHead, inquiry: Inquiry) {
-        if let Some(sequence) = ask(peers, target, head, inquiry.encode().as_ref()) {
+        if let Some(sequence) = ask(peers, target, head, Control::Inquiry(inquiry)) {
             self.forwarded.inquiry_is_sent(sequence);
         }
     }
@@ -69,7 +69,7 @@ impl Router {
     /// Asks a leader for a fence, if it still leads and its link has lost writes.
     pub(crate) fn ask_for_fence(&mut self, peers: &mut Peers, target: Target, head: RequestHead) {
         if self.forwarded.wants_fence(target)
-            && let Some(sequence) = ask(peers, target, head, FENCE_REQUEST.as_ref())
+            && let Some(sequence) = ask(peers, target, head, Control::Fence)
         {
             self.forwarded.fence_is_asked(sequence);
         }
@@ -130,9 +130,9 @@ impl Router {
 }
 
 /// Sends a router's own request, and returns its number. `None`: the link is down or full.
-fn ask(peers: &mut Peers, target: Target, head: RequestHead, bytes: &[u8]) -> Option<u64> {
+fn ask(peers: &mut Peers, target: Target, head: RequestHead, request: Control) -> Option<u64> {
     let link = peers.for_group(target.node, head.group)?;
-    Some(peers.forward(link, head, Trace::new(target.term, 0), &bytes)?.0)
+    Some(peers.forward(link, head, Trace::new(target.term, 0), &request.encode())?.0)
 }
 
 /// The trace of a request that a replica of this `standing` forwards now.
