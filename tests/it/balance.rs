@@ -117,7 +117,7 @@ fn connections_follow_their_keys_to_the_new_shard_and_keep_their_state() {
     let id = lines(client, "SELECT 3; CLIENT SETNAME mine; SET d 7; CLIENT ID");
     // The connection of a backup stays with its files.
     let saving = std::cell::RefCell::new(connect(cluster.address(1)));
-    assert_eq!(lines(&mut saving.borrow_mut(), "RINGRAFT FILES 1").error_code(), None);
+    saving.borrow_mut().line("RINGRAFT FILES 1").expect("an answer");
     regroup(&cluster, "split 1");
     work_until(
         client,

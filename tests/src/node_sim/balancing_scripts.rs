@@ -174,7 +174,7 @@ pub fn a_node_changes_its_shards_and_its_address_at_once(mut random: Rng, trace:
 /// a change of leader.
 pub fn connections_spread_under_load_and_return(mut random: Rng, trace: Trace) {
     let mut script =
-        Script::begin(random.fork(), trace, 2, |profile| (profile.shards, profile.clients) = (4, 99));
+        Script::begin(random.fork(), trace, 2, |profile| (profile.shards, profile.clients) = (3, 99));
     let serving = |script: &mut Script| {
         script.world.machines[0].running().map(|node| node.directory().metrics(0).serving_shards.get())
     };

@@ -60,7 +60,7 @@ pub fn a_read_waits_for_no_write_of_another_client(mut random: Rng, trace: Trace
 /// A transaction's client has its reply before the Commit is applied. Its next read sees the transaction all the same.
 pub fn a_read_waits_for_the_commit_of_a_transaction(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 1, |profile| {
-        (profile.groups, profile.spanning_clients, profile.timing.sync_us) = (2, 1, 20 * MS);
+        (profile.groups, profile.spanning_clients, profile.timing.write_us) = (2, 1, 40 * MS);
     });
     script.until_done(0, "MSET a 0 b 0");
     for value in ["1", "2", "3"] {

@@ -89,11 +89,16 @@ impl Greatest {
 impl Times {
     /// Records one duration.
     pub(crate) fn add(&self, took: Duration) {
+        self.add_many(took, 1);
+    }
+
+    /// Records the same duration `count` times.
+    pub(crate) fn add_many(&self, took: Duration, count: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let grow =
             |place: &AtomicU64, more: u64| place.store(place.load(Relaxed).wrapping_add(more), Relaxed);
-        grow(&self.buckets[Spread::place(us)], 1);
-        grow(&self.total_us, us);
+        grow(&self.buckets[Spread::place(us)], count);
+        grow(&self.total_us, us.saturating_mul(count));
     }
 }
 

@@ -19,7 +19,7 @@ use super::{Groups, Output};
 use crate::app::{Conditions, Status};
 use crate::base::health::Doing;
 use crate::base::level::HANDOVER;
-use crate::metrics::ShardMetrics;
+use crate::metrics::{ShardMetrics, Times};
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
@@ -187,11 +187,15 @@ impl<D: Disk> Applier<'_, D> {
         let metrics = self.turn.metrics();
         let timeout_us = self.turn.settings.deadline_us;
         let took = |deadline: Time| Duration::from_micros((now.0 + timeout_us).saturating_sub(deadline.0));
+        // The requests of one turn share their deadline.
+        let record = |times: &Times, deadlines: &[Time]| {
+            deadlines.chunk_by(Time::eq).for_each(|alike| times.add_many(took(alike[0]), alike.len() as u64));
+            !deadlines.is_empty()
+        };
         for number in replicas {
             let replica = &mut self.groups.replicas[*number];
-            replica.waiters.take_answered().for_each(|deadline| metrics.commit.add(took(deadline)));
-            if replica.reads.take_answered().inspect(|deadline| metrics.read.add(took(*deadline))).count() > 0
-            {
+            record(&metrics.commit, replica.waiters.take_answered().as_slice());
+            if record(&metrics.read, replica.reads.take_answered().as_slice()) {
                 replica.router.note_progress(self.turn);
             }
         }
