@@ -312,13 +312,14 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
     cluster.ids().flat_map(groups).map(|group| group.term).collect()
 }
 
-/// Sends the cases of the values whose names are chosen.
+/// Sends the cases of the values whose names are chosen. `RINGRAFT_VALUES` narrows those to one name.
 fn send_every_command(options: Options, elements: usize, may_refuse: bool, is_chosen: fn(&str) -> bool) {
     let cluster = start(Options { groups: Some(1), share: Share::Machine, ..options });
     assert_eq!(unknown_commands(&cluster), [""; 0], "add these to every_command.txt");
     let (Some(redis), Some(target)) = (Redis::start_named(REDIS_8), Redis::start_named(REDIS_8)) else {
         return;
     };
+    let only = std::env::var("RINGRAFT_VALUES").ok();
     let (cluster, redis, target) = (&cluster, &redis, &target);
     let mut pair = Pair { cluster, redis, target, elements, width: 0, may_refuse, failures: Vec::new() };
     let (addresses, is_done) = (cluster.addresses(), AtomicBool::new(false));
@@ -326,7 +327,8 @@ fn send_every_command(options: Options, elements: usize, may_refuse: bool, is_ch
         let (counter, done) = (scope.spawn(|| count(addresses, &is_done)), Done(&is_done));
         let (mut probe, mut before, mut is_sent) = ("", terms(cluster), true);
         for (number, (values, line)) in lines().enumerate() {
-            is_sent = values.map_or(is_sent, is_chosen);
+            is_sent = values
+                .map_or(is_sent, |name| is_chosen(name) && only.as_ref().is_none_or(|only| name == only));
             if !is_sent {
                 continue;
             }

@@ -116,11 +116,11 @@ fn a_node_is_named_until_it_stops_or_is_alone() {
     assert_eq!(elsewhere.receive_to_end().unwrap(), b"");
     // The connections that a node has when it finds itself alone are closed.
     let ask_alone = |line| client(site.sentinel(2), &[]).line(line).ok().map(|reply| words(&reply));
-    soon("no address", || {
-        ask_alone("SENTINEL GET-MASTER-ADDR-BY-NAME shop").is_some_and(|words| words == "nil")
-    });
     soon("a master that is down", || {
         ask_alone("SENTINEL MASTERS").is_some_and(|words| words.contains("s_down"))
+    });
+    soon("a closed connection in place of an address", || {
+        ask_alone("SENTINEL GET-MASTER-ADDR-BY-NAME shop").is_none()
     });
 }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::Time;
-use redis::{Broadcast, Plan};
+use redis::{Broadcast, ClusterView, Plan};
 
 use super::Connection;
 use super::errors::{STOPPING, UNKNOWN};
@@ -134,8 +134,12 @@ impl Clients {
         let closes = self.connections.service.closes;
         let client = &mut self.connections[index];
         let command = client.session.planned.filter(|(_, is_admitted)| *is_admitted);
-        let is_service =
-            needs_group(plan) || command.is_some_and(|(row, _)| promises_service(plan, row.full_name));
+        // Predis takes a nil address for a wrong name, and asks the next Sentinel only if this one closes.
+        let lacks_master = self.view.agrees_on_master()
+            && command.is_some_and(|(row, _)| row.full_name == "sentinel|get-master-addr-by-name");
+        let is_service = needs_group(plan)
+            || lacks_master
+            || command.is_some_and(|(row, _)| promises_service(plan, row.full_name));
         if closes && is_service && !is_tool(client) {
             client.dismiss();
         } else if !closes && needs_group(plan) {
