@@ -102,8 +102,8 @@ struct Led {
     place: Place,
 }
 
-/// Who leads which slots, or led them last: ascending, neighbours of one leader as one range. This shard stands in for an unknown
-/// leader, because some clients never ask again after an answer that lacks slots.
+/// The ranges of slots in ascending order, each with its present or last leader. Adjacent ranges of one leader are joined.
+/// This shard stands in for an unknown leader, because some clients never ask again after an answer that lacks slots.
 fn led(view: &dyn ClusterView) -> Vec<Led> {
     let map = view.ranges();
     let mut ranges: Vec<Led> = Vec::new();

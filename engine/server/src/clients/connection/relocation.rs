@@ -61,7 +61,7 @@ enum Rule {
     Spread,
 }
 
-/// A shard's part in it.
+/// A shard's rule for its connections, and those that are about to leave.
 #[derive(Default)]
 pub(crate) struct Relocation {
     rule: Rule,

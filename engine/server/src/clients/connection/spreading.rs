@@ -51,7 +51,7 @@ pub(crate) enum Directive {
     Spread(Vec<Transfer>),
 }
 
-/// The memory of shard 0.
+/// The choice of serving shards, which shard 0 keeps between reviews.
 #[derive(Default)]
 pub(crate) struct Spreading {
     /// `None`: the connections are at their hosts.
