@@ -270,6 +270,36 @@ pub fn scripts_keep_their_order_when_a_split_parts_their_keys(mut random: Rng, t
     end_with_sorted_messages(script, calls);
 }
 
+/// The messages of scripts on one key keep their order in pipelines over two groups, also after either group has a new leader.
+pub fn pipelines_keep_the_order_of_their_messages(mut random: Rng, trace: Trace) {
+    let mut script = one_group(&mut random, trace, true);
+    regroup(&mut script, "SPLIT 8192");
+    let count = "redis.call('publish','news',redis.call('incr',KEYS[1]))";
+    let counting =
+        [format!("EVAL \"{count}\" 1 b"), format!("EVAL \"{count}redis.call('incr',KEYS[2])\" 2 b a")];
+    let others = [
+        "INCR a",
+        "EVAL \"redis.call('publish','other',redis.call('incr',KEYS[1]))\" 1 a",
+        "PUBLISH other 0",
+    ];
+    script.send(0, &lines(&["SUBSCRIBE news"]));
+    script.pass(2_000_000);
+    script.hear_late(0, 1, 20_000);
+    for _ in 0..3 {
+        for _ in 0..10 {
+            let pipeline =
+                [(); 2].map(|()| format!("{}\r\n{}", others[random.usize(..3)], counting[random.usize(..2)]));
+            script.send_aside(random.usize(..3), &pipeline.join("\r\n"));
+            script.pass(random.u64(..8000));
+            script.send_aside(random.usize(..3), &counting[0]);
+            script.pass(random.u64(..60_000));
+        }
+        script.pass(2_000_000);
+        script.lead_group(GroupId(random.u32(1..3)), random.usize(..3));
+    }
+    end_with_sorted_messages(script, 90);
+}
+
 /// Checks that the subscriber has heard `calls` ascending numbers.
 fn end_with_sorted_messages(mut script: Script, calls: usize) {
     let heard = Vec::from_iter(

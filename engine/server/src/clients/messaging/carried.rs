@@ -38,14 +38,15 @@ impl Clients {
         };
         let client = &mut self.connections[index];
         client.carried.hold(to, rest.to_vec(), messages, answer.len());
-        if self.has_groups {
+        let is_unordered = self.spanning.order.is_loose || !self.view.is_proxy();
+        if self.has_groups && (is_unordered || runtime::mutant!("messages.pipeline_unranked")) {
             client.carried.send_due(
                 socket,
                 &client.replies,
                 self.messaging.open_broadcasts.len(),
                 &mut self.messaging.broadcasts,
             );
-            // Messages that wait for another group give up their rank. Else two pipelines could wait for each other.
+            // Messages that wait for another group give up their rank, since two unordered pipelines could wait for each other.
             self.messaging.queue(client.carried.give_up_rank(reply).map(|empty| (empty, ReplyTo::Nobody)));
         }
         self.connections.touch(index);
