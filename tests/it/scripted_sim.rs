@@ -909,3 +909,13 @@ fn connections_spread_under_load_and_return() {
 fn long_work_makes_no_node_slow() {
     on_many_seeds(grey_scripts::long_work_makes_no_node_slow);
 }
+
+#[test]
+fn pipelines_keep_the_order_of_their_messages() {
+    on_many_seeds(group_state_scripts::pipelines_keep_the_order_of_their_messages);
+}
+
+#[test]
+fn a_confirmed_script_outlives_its_node() {
+    on_many_seeds(redis_scripts::a_confirmed_script_outlives_its_node);
+}

@@ -128,3 +128,23 @@ pub fn scripts_are_not_forgotten(mut random: Rng, trace: Trace) {
     (0..3).for_each(|machine| script.wait("the flush", |script| script.ask(machine, &exists) == none));
     script.end();
 }
+
+/// A script that SCRIPT EXISTS has confirmed runs in a transaction at another node, though it came by EVAL and its node has died.
+pub fn a_confirmed_script_outlives_its_node(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    let texts = ["return(redis.call('incr',KEYS[1]))", "return(", "return(1)"];
+    let names = texts.map(|text| name_of(&mut script, text));
+    script.lead(0);
+    script.until_done(0, &format!("EVAL {} 1 n", texts[0]));
+    super::race_scripts::ask(&mut script, 0, &format!("EVAL {} 0", texts[1]));
+    let exists = (0..20).find_map(|_| script.ask(0, &format!("SCRIPT EXISTS {}", names.join(" "))));
+    script.kill(0);
+    script.until_done(1, "SET n 7");
+    let reply = super::race_scripts::ask(&mut script, 1, &format!("MULTI; EVALSHA {} 1 n; EXEC", names[0]));
+    script.claim(reply == Value::Array(vec![Value::Integer(8)]), &format!("the transaction gets {reply:?}"));
+    script.claim(
+        exists == Some(Value::Array([1, 0, 0].map(Value::Integer).into())),
+        &format!("SCRIPT EXISTS answers {exists:?}"),
+    );
+    script.end();
+}

@@ -72,6 +72,7 @@ pub fn plan<'a>(
         Own::Wait { replicas, timeout } => Plan::Wait { replicas, timeout },
         Own::Clients(ask, gather) => Plan::Clients(ask, gather),
         Own::Ask(asked, gather) => Plan::Ask(asked, gather),
+        Own::RunInEach(..) => unreachable!("only a node's own view has the texts of scripts"),
         Own::Broadcast(broadcast, gather) => Plan::Broadcast(broadcast, gather),
         Own::Status(words) => Plan::Status(words),
         Own::Files(ask) => Plan::Files(ask),

@@ -123,14 +123,19 @@ pub(super) fn everywhere<'a>(
     scatter(view, groups(view), command, gather)
 }
 
-/// The same without the groups that have lost their quorum, unless all have.
+/// The same for each of the [`served`] groups.
 pub(super) fn wherever_served<'a>(
     view: &dyn ClusterView,
     command: &Command<'a>,
     gather: impl FnOnce(usize) -> Gather,
 ) -> Plan<'a> {
+    scatter(view, served(view), command, gather)
+}
+
+/// The groups of this port without those that have lost their quorum, unless all have.
+pub(super) fn served(view: &dyn ClusterView) -> impl Iterator<Item = GroupId> {
     let are_all_down = groups(view).all(|group| view.is_down(group));
-    scatter(view, groups(view).filter(|group| are_all_down || !view.is_down(*group)), command, gather)
+    groups(view).filter(move |group| are_all_down || !view.is_down(*group))
 }
 
 fn scatter<'a>(

@@ -60,6 +60,8 @@ pub enum Plan<'a> {
     Clients(ClientsAsk, fn(usize) -> Gather),
     /// A group gets an encoded request. Its answer is the only part of the [`Gather`].
     Ask(Asked, Gather),
+    /// The leader of each of these groups decides an encoded request. Their answers are the parts of the [`Gather`].
+    RunInEach(Vec<GroupId>, Vec<u8>, Gather),
     /// A push is written, which the client gets even if it wants no replies.
     Push,
     /// All shards of all nodes get a broadcast. Their joint answer is the only part of the [`Gather`].

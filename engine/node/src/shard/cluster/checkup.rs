@@ -140,7 +140,9 @@ impl Examiner {
     fn is_slow(&self, checkups: &Checkups, has_long_work: bool) -> bool {
         let QuorumTimes { trip_us, write_us, is_loaded } = self.times;
         let may_begin = || {
-            !is_loaded && !has_long_work && checkups.of_heard().all(|other| other.fitness != Fitness::Slow)
+            !is_loaded
+                && (!has_long_work || runtime::mutant!("checkup.long_work_is_slow"))
+                && checkups.of_heard().all(|other| other.fitness != Fitness::Slow)
         };
         trip_us
             .into_iter()

@@ -6,7 +6,7 @@ use net::resp::reply;
 
 use super::{DROP, NO_SCRIPT, Script, keys_and_args};
 use crate::base::limits::refusal_in;
-use crate::base::sha::name_of;
+use crate::base::sha::{Sha, name_of, sha_of};
 use crate::data::keyspace::Keyspace;
 use crate::data::scripts::Origin;
 use crate::exec::deciding::{Caller, Decision, STORE};
@@ -21,17 +21,16 @@ impl Decision<'_, '_> {
         let (script, is_stored) = Script::parse_sent(args).ok_or("ERR syntax error")?;
         self.leader.scripts.follow(self.keys.scripts());
         match script {
-            Script::Load(text) => {
-                let sha = crate::base::sha::sha_of(text);
-                let is_new = is_stored && !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _)));
-                if is_new {
-                    self.keys.scripts().check_room(Origin::Loaded, text)?;
+            Script::Load(text) => reply::bulk(out, &self.load_script(text, is_stored)?),
+            Script::Confirm(scripts) => {
+                reply::array_header(out, scripts.len());
+                for [name, text] in scripts {
+                    let is_known = name_of(name).is_some_and(|sha| {
+                        self.keys.scripts().get(&sha).is_some()
+                            || !text.is_empty() && self.load_script(text, true).is_ok()
+                    });
+                    reply::integer(out, i64::from(is_known));
                 }
-                self.leader.scripts.keep(text, &self.leader.budget)?;
-                if is_new && !runtime::mutant!("scripts.load_stays_with_leader") {
-                    self.write_own(&[b"script", STORE, &[Origin::Loaded as u8], text]);
-                }
-                reply::bulk(out, &sha);
             }
             Script::Exists(names) => {
                 reply::array_header(out, names.len());
@@ -58,6 +57,20 @@ impl Decision<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Compiles a script, stores it if `is_stored`, and returns its name.
+    fn load_script(&mut self, text: &[u8], is_stored: bool) -> Result<Sha, String> {
+        let sha = sha_of(text);
+        let is_new = is_stored && !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _)));
+        if is_new {
+            self.keys.scripts().check_room(Origin::Loaded, text)?;
+        }
+        self.leader.scripts.keep(text, &self.leader.budget)?;
+        if is_new && !runtime::mutant!("scripts.load_stays_with_leader") {
+            self.write_own(&[b"script", STORE, &[Origin::Loaded as u8], text]);
+        }
+        Ok(sha)
     }
 
     /// EVAL, EVALSHA and their read-only forms.

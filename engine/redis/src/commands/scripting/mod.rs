@@ -27,6 +27,9 @@ use sending::{by_name, by_text, on_scripts};
 /// The subcommand that removes all stored scripts in a log. Clients cannot send it.
 const DROP: &[u8] = b"drop";
 
+/// The subcommand of [`Script::Confirm`]. Clients cannot send it.
+const CONFIRM: &[u8] = b"confirm";
+
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 /// A command that calls Lua.
@@ -142,6 +145,8 @@ pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> 
 pub(crate) enum Script<'s> {
     Load(&'s [u8]),
     Exists(&'s [&'s [u8]]),
+    /// EXISTS, with a text or an empty word behind each name. The texts are loaded first.
+    Confirm(&'s [[&'s [u8]; 2]]),
     Show(&'s [u8]),
     Flush,
 }
@@ -161,6 +166,7 @@ impl<'s> Script<'s> {
         match rest {
             [text] if is("load") => Some(Script::Load(text)),
             [_, ..] if is("exists") => Some(Script::Exists(rest)),
+            [_, ..] if *name == CONFIRM => Some(Script::Confirm(rest.as_chunks().0)),
             [name] if is("show") => Some(Script::Show(name)),
             [] if is("flush") => Some(Script::Flush),
             [how] if is("flush") => {

@@ -1,14 +1,15 @@
 //! What a node does with the [texts of scripts](crate::ScriptTexts): it keeps them, and sends them where a leader may lack them.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
+use net::level::{Feature, Level};
 use net::resp::reply;
 
-use super::{NO_SCRIPT, Script, as_container, decided_by_all, eval};
+use super::{CONFIRM, NO_SCRIPT, Script, as_container, decided_by_all, eval};
 use crate::base::sha::name_of;
 use crate::base::slot::key_slot;
-use crate::commands::everywhere::everywhere;
-use crate::commands::everywhere::wherever_served;
+use crate::commands::everywhere::{everywhere, served, wherever_served};
 use crate::entry::command::{Call, Command, List};
 use crate::entry::step::ACROSS;
 use crate::exec::broadcast::Broadcast;
@@ -20,6 +21,11 @@ use crate::front::session::Session;
 use crate::front::table::{Row, find};
 use crate::front::view::ClusterView;
 use crate::spec::Flag;
+
+const CONFIRMING: Feature = Feature { what: "loading the scripts of SCRIPT EXISTS", needs: Level(4) };
+
+/// The most text that one SCRIPT EXISTS loads. It answers 0 for further scripts, so the client loads those.
+const CONFIRMED_BYTES_MAX: usize = 1 << 20;
 
 /// EVAL and EVAL_RO.
 pub(super) fn by_text<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
@@ -77,6 +83,14 @@ pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         return Plan::Done;
     }
     let mut known = Vec::new();
+    if let Script::Exists(names) = script
+        && CONFIRMING.allowed_at(view.level()).is_ok()
+        && view.script_texts().is_some()
+        && names.iter().any(|name| unstored_text(view, name).is_some())
+        && !runtime::mutant!("scripts.confirmed_by_one_node")
+    {
+        return confirm(as_container(ask), names);
+    }
     if let (Script::Exists(names), Some(mut texts)) = (&script, view.script_texts()) {
         known.extend(names.iter().map(|name| name_of(name).is_some_and(|sha| texts.has(&sha))));
         // Without stored scripts only this node's own outlast a leader.
@@ -96,6 +110,31 @@ pub(super) fn on_scripts<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     // A group that misses a script gets it when it returns.
     let send = if matches!(script, Script::Flush) { everywhere } else { wherever_served };
     send(view, &Command::Run(Call { writes: true, ..call }), gather)
+}
+
+/// SCRIPT EXISTS, which also loads the scripts that only this node may have. A client that gets 1 will call them at any node.
+fn confirm<'a>(mut ask: Ask<'a, '_>, names: &[&[u8]]) -> Plan<'a> {
+    let (view, mut room) = (ask.view, CONFIRMED_BYTES_MAX);
+    let groups = Vec::from_iter(served(view));
+    let text_of = |name: &&[u8]| {
+        let text = unstored_text(view, name)?;
+        room = room.checked_sub(text.len())?;
+        Some(text)
+    };
+    let texts = Vec::from_iter(names.iter().map(text_of));
+    let pairs =
+        names.iter().zip(&texts).flat_map(|(name, text)| [*name, text.as_deref().unwrap_or_default()]);
+    let args = Vec::from_iter([ask.args[0], CONFIRM].into_iter().chain(pairs));
+    let Some(call) = ask.call(List::slice(&[])) else { return Plan::Done };
+    let request = Command::Run(Call { writes: true, args: List::slice(&args), ..call }).to_vec();
+    let gather = Gather::exists(groups.len(), vec![false; names.len()]);
+    Plan::RunInEach(groups, request, gather)
+}
+
+/// The text of a script that this node has, and that some group may lack.
+fn unstored_text(view: &dyn ClusterView, name: &[u8]) -> Option<Arc<[u8]>> {
+    let sha = name_of(name)?;
+    served(view).find_map(|group| view.script_text_for(group, &sha))
 }
 
 /// The SCRIPT LOADs that a group has missed while it had no quorum. Its leader decides them.

@@ -73,6 +73,7 @@ fn needs_group(plan: &Plan<'_>) -> bool {
         Plan::One(_)
             | Plan::Scatter(..)
             | Plan::Ask(..)
+            | Plan::RunInEach(..)
             | Plan::ChangeSetup(_)
             | Plan::Files(_)
             | Plan::Block(_)

@@ -119,6 +119,7 @@ pub(crate) fn excess(words: &[&[u8]], bytes: usize, level: Level) -> Option<Prot
 pub(crate) fn request_bytes(plan: &Plan<'_>) -> usize {
     match plan {
         Plan::Ask(asked, _) => asked.bytes.len(),
+        Plan::RunInEach(_, bytes, _) => bytes.len(),
         Plan::One(request) => request.command.encoded_bytes(),
         Plan::Scatter(requests, _) => {
             requests.iter().map(|request| request.command.encoded_bytes()).max().unwrap_or(0)

@@ -199,6 +199,23 @@ impl Clients {
                 };
                 requests.push((head, RequestBody::Owned(bytes)));
             }
+            Plan::RunInEach(groups, bytes, gather) => {
+                let reply = reserve_grown_reply(client, command, bytes.len() * groups.len());
+                client.gathering.push((reply, gather));
+                for (part, group) in (0..).zip(groups) {
+                    client.written.note_group(group);
+                    let head = RequestHead::new(
+                        group,
+                        request_kind(Way::Run),
+                        ReplyTo::part(client.socket, reply, part),
+                        deadline,
+                    );
+                    requests.push((
+                        RequestHead { version: self.view.ranges.version(group), ..head },
+                        RequestBody::Owned(bytes.clone()),
+                    ));
+                }
+            }
             Plan::Clients(ask, gather) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.gathering.push((reply, gather(usize::from(self.directory.placement.shards))));

@@ -171,6 +171,15 @@ impl FakeCluster {
                 gather.add(0, &carry_out(&mut self.groups, self.view.now, group, way, bytes));
                 gather.finish(self.session.proto, &mut out);
             }
+            Plan::RunInEach(groups, bytes, mut gather) => {
+                for (part, group) in groups.into_iter().enumerate() {
+                    gather.add(
+                        part,
+                        &carry_out(&mut self.groups, self.view.now, group, Way::Run, bytes.clone()),
+                    );
+                }
+                gather.finish(self.session.proto, &mut out);
+            }
             Plan::Block(_) | Plan::Migrate(_) => reply::bulk(&mut out, b"suspended"),
             Plan::Push => {}
             Plan::ChangeSetup(change) => {
