@@ -1,5 +1,6 @@
 //! The handling of arguments: their help, implied values, other spellings of flags, secrets to hide, and paths that are not local directories.
 
+pub(crate) mod added;
 pub(crate) mod help;
 pub(crate) mod hidden;
 pub(crate) mod implied;

@@ -122,7 +122,6 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
 
     use super::*;
 
@@ -145,7 +144,7 @@ mod tests {
             ("member -h ls", "member -h ls"),
             ("serve -h db", "serve -h db"),
         ] {
-            let args = respell(&crate::Cli::command(), typed.split(' ').map(OsString::from).collect());
+            let args = respell(&crate::command_line(), typed.split(' ').map(OsString::from).collect());
             assert_eq!(args.join(" ".as_ref()), meant);
         }
     }

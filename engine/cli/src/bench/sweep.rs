@@ -3,6 +3,7 @@
 use super::chart::{self, Axis, Line};
 use super::html::{self, WIDTH};
 use super::side::{Measured, Outcome};
+use crate::arguments::added::Added;
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
 use load::curve::{COLUMNS, Curve};
@@ -24,14 +25,6 @@ pub(crate) struct SweepArgs {
 }
 
 impl SweepArgs {
-    /// Adds the flags to `bench`, and adapts those whose default or condition a sweep changes.
-    pub(crate) fn add_flags(bench: clap::Command) -> clap::Command {
-        SweepArgs::augment_args(bench)
-            .group(ArgGroup::new("paced").args(["rate", "sweep"]).multiple(true))
-            .mut_arg("arrival", |flag| flag.requires(Resettable::Reset).requires("paced"))
-            .mut_arg("duration", |flag| flag.default_value_if("sweep", "true", "2s"))
-    }
-
     /// The factor between the rates, if a sweep is asked for.
     pub(crate) fn factor(&self) -> Option<f64> {
         self.sweep.then_some(self.sweep_factor)
@@ -65,6 +58,19 @@ impl Outcome for Curve {
             plot("99th percentile of latency over rate", sides, |latency| latency.p99_us),
             html::tables(sides, &COLUMNS, Curve::rows),
         )
+    }
+}
+
+impl Added for SweepArgs {
+    fn add_to(bench: clap::Command) -> clap::Command {
+        SweepArgs::augment_args(bench)
+            .group(ArgGroup::new("paced").args(["rate", "sweep"]).multiple(true))
+            .mut_arg("arrival", |flag| flag.requires(Resettable::Reset).requires("paced"))
+            .mut_arg("duration", |flag| flag.default_value_if("sweep", "true", "2s"))
+    }
+
+    fn read(flags: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        clap::FromArgMatches::from_arg_matches(flags)
     }
 }
 

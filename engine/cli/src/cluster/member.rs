@@ -1,5 +1,6 @@
 //! `ringraft member` and `ringraft transfer`: the members of a cluster, and the leaders of its groups.
 
+use crate::arguments::added::Added;
 use crate::arguments::settings::{Address, Member};
 use crate::cluster::hindrances::{check_removal, waits_for};
 use crate::cluster::status::{self, MemberStatus};
@@ -73,17 +74,6 @@ pub(crate) struct RemovalArgs {
     cancel: bool,
 }
 
-impl RemovalArgs {
-    pub(crate) fn add_flags(member: clap::Command) -> clap::Command {
-        member.mut_subcommand("remove", RemovalArgs::augment_args)
-    }
-
-    pub(crate) fn of(matches: &clap::ArgMatches) -> RemovalArgs {
-        let flags = matches.subcommand().and_then(|(_, member)| member.subcommand_matches("remove"));
-        flags.and_then(|flags| clap::FromArgMatches::from_arg_matches(flags).ok()).unwrap_or_default()
-    }
-}
-
 /// Flags of `ringraft transfer`.
 #[derive(Debug, Clone, Args)]
 pub struct TransferArgs {
@@ -110,6 +100,18 @@ pub struct Target {
 impl Target {
     pub(crate) fn resolve(&self) -> Result<Vec<SocketAddr>, Failure> {
         self.target.iter().map(|target| target.resolve().exit(Exit::Unavailable)).collect()
+    }
+}
+
+impl Added for RemovalArgs {
+    fn add_to(member: clap::Command) -> clap::Command {
+        member.mut_subcommand("remove", RemovalArgs::augment_args)
+    }
+
+    fn read(flags: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        flags
+            .subcommand_matches("remove")
+            .map_or(Ok(RemovalArgs::default()), clap::FromArgMatches::from_arg_matches)
     }
 }
 

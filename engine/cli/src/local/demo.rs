@@ -1,5 +1,6 @@
 //! `ringraft demo`: a real cluster under load loses a node half way, and no acknowledged write.
 
+use crate::arguments::added::Added;
 use crate::bench::failure;
 use crate::local::growth::{self, Growth};
 use crate::local::launch::{Cluster, ClusterSpec, Directory, is_memory};
@@ -49,6 +50,35 @@ pub struct DemoArgs {
     pub executable: Option<PathBuf>,
 }
 
+/// What happens to the cluster of a demo.
+#[derive(Clone, Copy)]
+pub(crate) enum Story {
+    Kill,
+    Growth { has_default_length: bool },
+}
+
+impl Added for Story {
+    fn add_to(demo: clap::Command) -> clap::Command {
+        let help = "Double the number of nodes under the load, and kill none; the load then lasts 30 seconds by default";
+        demo.arg(
+            clap::Arg::new("grow")
+                .long("grow")
+                .action(clap::ArgAction::SetTrue)
+                .conflicts_with("nodes")
+                .help(help),
+        )
+    }
+
+    fn read(flags: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let is_default = flags.value_source("seconds") == Some(clap::parser::ValueSource::DefaultValue);
+        Ok(if flags.get_flag("grow") {
+            Story::Growth { has_default_length: is_default }
+        } else {
+            Story::Kill
+        })
+    }
+}
+
 /// Shares the cores among three nodes and the load client.
 fn default_shards() -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -64,29 +94,15 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
     play(args, false)
 }
 
-/// Adds the flag that [`DemoArgs`] lacks.
-pub(crate) fn add_flags(demo: clap::Command) -> clap::Command {
-    let help =
-        "Double the number of nodes under the load, and kill none; the load then lasts 30 seconds by default";
-    demo.arg(
-        clap::Arg::new("grow")
-            .long("grow")
-            .action(clap::ArgAction::SetTrue)
-            .conflicts_with("nodes")
-            .help(help),
-    )
-}
-
-/// [`run`] with that flag.
-pub(crate) fn run_with(args: &DemoArgs, matches: &clap::ArgMatches) -> Result<(), Failure> {
-    let Some(flags) = matches.subcommand_matches("demo").filter(|flags| flags.get_flag("grow")) else {
+/// [`run`] with any story.
+pub(crate) fn run_with(args: &DemoArgs, story: Story) -> Result<(), Failure> {
+    let Story::Growth { has_default_length } = story else {
         return run(args);
     };
     if args.groups < 2 {
         return Err(Failure::usage("--grow needs at least 2 groups to spread"));
     }
-    let is_default = flags.value_source("seconds") == Some(clap::parser::ValueSource::DefaultValue);
-    play(&DemoArgs { seconds: if is_default { 30 } else { args.seconds }, ..args.clone() }, true)
+    play(&DemoArgs { seconds: if has_default_length { 30 } else { args.seconds }, ..args.clone() }, true)
 }
 
 fn play(args: &DemoArgs, grows: bool) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! `ringraft dev`: a local cluster that stays until Ctrl-C, and whose nodes come back when they are killed.
 
+use crate::arguments::added::Added;
 use crate::local::certificates::Certificates;
 use crate::local::launch::{ChildError, Cluster, ClusterSpec, Directory, is_memory, wait_readable};
 use crate::process::signals;
@@ -47,19 +48,28 @@ pub struct DevArgs {
     pub executable: Option<PathBuf>,
 }
 
+/// The keys that a local cluster begins with.
+pub(crate) struct Seed(pub(crate) Origin);
+
+impl Added for Seed {
+    fn add_to(command: clap::Command) -> clap::Command {
+        const HELP: &str = "Begin with the keys of a backup, or of a copy of a node's directory. It stays as it is, and its cluster is not called";
+        let from =
+            clap::Arg::new("from").long("from").value_name("DIR").value_parser(clap::value_parser!(PathBuf));
+        Origin::add_to(command.arg(from.help(HELP)))
+    }
+
+    fn read(flags: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        Origin::read(flags).map(Seed)
+    }
+}
+
 /// Runs `ringraft dev` until SIGINT or SIGTERM. A node that ends is started again.
 ///
 /// # Errors
 /// A node does not start: [`Exit::Failed`] with the end of its standard error.
 pub fn run(args: &DevArgs) -> Result<(), Failure> {
     run_with(args, &Origin::default())
-}
-
-pub(crate) fn add_flags(command: clap::Command) -> clap::Command {
-    const HELP: &str = "Begin with the keys of a backup, or of a copy of a node's directory. It stays as it is, and its cluster is not called";
-    let from =
-        clap::Arg::new("from").long("from").value_name("DIR").value_parser(clap::value_parser!(PathBuf));
-    Origin::add_flags(command.arg(from.help(HELP)))
 }
 
 /// The same with the keys of `origin`, if it names a directory.

@@ -8,6 +8,7 @@ use node::backup::source::{Cut, Reading, Source};
 use raft::Index;
 use tool::terminal::exit::Failure;
 
+use crate::arguments::added::Added;
 use crate::backup::{archive, setup};
 use crate::process::scratch::Scratch;
 
@@ -34,25 +35,6 @@ impl Unpacked {
 }
 
 impl Origin {
-    pub(crate) fn add_flags(command: Command) -> Command {
-        let flag =
-            |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help).requires("from");
-        command
-            .mut_arg("from", |from| from.action(ArgAction::Append))
-            .arg(flag("before", BEFORE).value_name("POINT").value_parser(parse_cut))
-            .arg(flag("salvage", SALVAGE).action(ArgAction::SetTrue))
-    }
-
-    /// That of the chosen command.
-    pub(crate) fn of(matches: &ArgMatches) -> Origin {
-        let flags = matches.subcommand().map_or(matches, |(_, flags)| flags);
-        let before = flags.get_one("before").cloned();
-        let prefers = (before == Some(Cut::Flush)).then_some(server::saves::has_flush as _);
-        let checks = matches!(flags.try_get_one("check"), Ok(Some(true)));
-        let reading = Reading { salvages: flags.get_flag("salvage"), checks, before, prefers };
-        Origin { dirs: flags.get_many("from").into_iter().flatten().cloned().collect(), reading }
-    }
-
     /// One directory, as a whole.
     pub(crate) fn whole(dir: impl Into<PathBuf>) -> Origin {
         Origin { dirs: vec![dir.into()], ..Origin::default() }
@@ -75,6 +57,25 @@ impl Origin {
         }
         source.notes.iter().for_each(|note| eprintln!("ringraft: {note}"));
         Ok((source, unpacked))
+    }
+}
+
+impl Added for Origin {
+    fn add_to(command: Command) -> Command {
+        let flag =
+            |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help).requires("from");
+        command
+            .mut_arg("from", |from| from.action(ArgAction::Append))
+            .arg(flag("before", BEFORE).value_name("POINT").value_parser(parse_cut))
+            .arg(flag("salvage", SALVAGE).action(ArgAction::SetTrue))
+    }
+
+    fn read(flags: &ArgMatches) -> Result<Self, clap::Error> {
+        let before = flags.get_one("before").cloned();
+        let prefers = (before == Some(Cut::Flush)).then_some(server::saves::has_flush as _);
+        let checks = matches!(flags.try_get_one("check"), Ok(Some(true)));
+        let reading = Reading { salvages: flags.get_flag("salvage"), checks, before, prefers };
+        Ok(Origin { dirs: flags.get_many("from").into_iter().flatten().cloned().collect(), reading })
     }
 }
 

@@ -10,6 +10,7 @@ use tool::connection::resp::{self, Reply};
 use tool::terminal::exit::Failure;
 
 use super::{Report, Status};
+use crate::arguments::added::Added;
 use crate::cluster::member::passes;
 
 /// A node answers reads within its own deadline of 2 s, or not at all.
@@ -39,24 +40,6 @@ pub(super) enum Verdict {
 }
 
 impl Question {
-    /// Adds the flags that ask a question to `ringraft status`.
-    pub(crate) fn add_flags(status: Command) -> Command {
-        let check = Arg::new("check").long("check").action(ArgAction::SetTrue);
-        let may_stop = Arg::new("may_stop").long("may-stop").value_name("NODE").conflicts_with("check");
-        status.arg(check.help("Read from every group; exit code 3 if the cluster does not serve")).arg(
-            may_stop.value_parser(value_parser!(u16).range(1..)).help(
-                "Ask whether all groups keep a quorum of caught-up voters without NODE; exit code 1 if not",
-            ),
-        )
-    }
-
-    /// The question of a command line whose command is `status`.
-    pub(crate) fn of(matches: &ArgMatches) -> Option<Question> {
-        let flags = matches.subcommand_matches("status")?;
-        let may_stop = flags.get_one("may_stop").copied().map(Question::MayStop);
-        may_stop.or(flags.get_flag("check").then_some(Question::Serves))
-    }
-
     /// Judges the report of the node at `target`.
     pub(super) fn judge(self, target: SocketAddr, report: &Report) -> Verdict {
         let no = |reason: Option<String>| {
@@ -96,6 +79,23 @@ impl Question {
                 }
             }
         }
+    }
+}
+
+impl Added for Option<Question> {
+    fn add_to(status: Command) -> Command {
+        let check = Arg::new("check").long("check").action(ArgAction::SetTrue);
+        let may_stop = Arg::new("may_stop").long("may-stop").value_name("NODE").conflicts_with("check");
+        status.arg(check.help("Read from every group; exit code 3 if the cluster does not serve")).arg(
+            may_stop.value_parser(value_parser!(u16).range(1..)).help(
+                "Ask whether all groups keep a quorum of caught-up voters without NODE; exit code 1 if not",
+            ),
+        )
+    }
+
+    fn read(flags: &ArgMatches) -> Result<Self, clap::Error> {
+        let may_stop = flags.get_one("may_stop").copied().map(Question::MayStop);
+        Ok(may_stop.or(flags.get_flag("check").then_some(Question::Serves)))
     }
 }
 
