@@ -919,3 +919,13 @@ fn pipelines_keep_the_order_of_their_messages() {
 fn a_confirmed_script_outlives_its_node() {
     on_many_seeds(redis_scripts::a_confirmed_script_outlives_its_node);
 }
+
+#[test]
+fn an_older_log_of_a_guest_does_not_vote() {
+    on_many_seeds(wrong_disk_scripts::an_older_log_of_a_guest_does_not_vote);
+}
+
+#[test]
+fn an_old_program_joins_as_a_guest() {
+    on_many_seeds(updates::an_old_program_joins_as_a_guest);
+}

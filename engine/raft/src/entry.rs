@@ -4,7 +4,7 @@
 //! | offset | bytes | field          | holds                                                     |
 //! |-------:|------:|----------------|-----------------------------------------------------------|
 //! |      0 |     4 | `checksum`     | crc32 of bytes 4..32 and the command                      |
-//! |      4 |     4 | `size_and_kind`| lower 28 bits: length of the command, without padding; then 3: [`EntryKind`]; highest: it has an annex |
+//! |      4 |     4 | `size_and_kind`| lower 28 bits: length of the command, without padding; then 3: [`EntryKind`]; highest: it has metadata |
 //! |      8 |     4 | `group`        | the group                                                 |
 //! |     12 |     4 | `incarnation`  | of the group: a removed and re-created group differs      |
 //! |     16 |     8 | `index`        | its place in the log, from 1                              |
@@ -14,7 +14,7 @@
 //!
 //! All numbers are little-endian.
 //!
-//! An *annex* is bytes of the engine that the state machine never sees. It stands behind the command, followed by its length in
+//! *Metadata* is bytes of the engine that the state machine never sees. It stands behind the command, followed by its length in
 //! 4 bytes. The header's length and the checksum cover all three.
 
 use core::iter::FusedIterator;
@@ -57,11 +57,11 @@ pub struct EntryHeader {
 /// So many bits of [`EntryHeader::size_and_kind`] are the command's length.
 const SIZE_BITS: u32 = 28;
 
-/// The bit of [`EntryHeader::size_and_kind`] that marks an entry with an annex.
-const HAS_ANNEX: u32 = 1 << 31;
+/// The bit of [`EntryHeader::size_and_kind`] that marks an entry with metadata.
+const HAS_METADATA: u32 = 1 << 31;
 
-/// The length of an annex stands behind it.
-const ANNEX_LENGTH_BYTES: usize = size_of::<u32>();
+/// The length of metadata stands behind it.
+const METADATA_LENGTH_BYTES: usize = size_of::<u32>();
 
 const _: () = {
     assert!(size_of::<EntryHeader>() == ENTRY_HEADER_BYTES);
@@ -107,11 +107,11 @@ pub const fn entry_bytes(command_bytes: usize) -> usize {
     (ENTRY_HEADER_BYTES + command_bytes).next_multiple_of(ENTRY_ALIGN)
 }
 
-/// The length that a header names for a command and its annex, which may be empty.
+/// The length that a header names for a command and its metadata, which may be empty.
 #[must_use]
 #[inline]
-pub const fn annexed_bytes(command_bytes: usize, annex_bytes: usize) -> usize {
-    if annex_bytes == 0 { command_bytes } else { command_bytes + annex_bytes + ANNEX_LENGTH_BYTES }
+pub const fn bytes_with_metadata(command_bytes: usize, metadata_bytes: usize) -> usize {
+    if metadata_bytes == 0 { command_bytes } else { command_bytes + metadata_bytes + METADATA_LENGTH_BYTES }
 }
 
 /// What a new entry's header says, besides what its command says.
@@ -164,30 +164,30 @@ pub fn encode_unsummed(out: &mut [u8], spec: EntrySpec, command_bytes: usize, fi
     out[command_end..].fill(0);
 }
 
-/// As [`encode_unsummed`], with an annex unless that is empty.
+/// As [`encode_unsummed`], with metadata unless that is empty.
 ///
 /// # Panics
-/// As [`encode_entry`], for the [`annexed_bytes`].
+/// As [`encode_entry`], for the [`bytes_with_metadata`].
 #[inline]
-pub fn encode_annexed(
+pub fn encode_with_metadata(
     out: &mut [u8],
     spec: EntrySpec,
-    (command_bytes, annex): (usize, &[u8]),
+    (command_bytes, metadata): (usize, &[u8]),
     fill: impl FnOnce(&mut [u8]),
 ) {
-    encode_unsummed(out, spec, annexed_bytes(command_bytes, annex.len()), |place| {
+    encode_unsummed(out, spec, bytes_with_metadata(command_bytes, metadata.len()), |place| {
         fill(&mut place[..command_bytes])
     });
-    if !annex.is_empty() {
-        let length = u32::try_from(annex.len()).expect("bounded by COMMAND_BYTES_MAX").to_le_bytes();
+    if !metadata.is_empty() {
+        let length = u32::try_from(metadata.len()).expect("bounded by COMMAND_BYTES_MAX").to_le_bytes();
         let behind = &mut out[ENTRY_HEADER_BYTES + command_bytes..];
-        behind[..annex.len()].copy_from_slice(annex);
-        behind[annex.len()..][..ANNEX_LENGTH_BYTES].copy_from_slice(&length);
-        out[offset_of!(EntryHeader, size_and_kind) + 3] |= HAS_ANNEX.to_le_bytes()[3];
+        behind[..metadata.len()].copy_from_slice(metadata);
+        behind[metadata.len()..][..METADATA_LENGTH_BYTES].copy_from_slice(&length);
+        out[offset_of!(EntryHeader, size_and_kind) + 3] |= HAS_METADATA.to_le_bytes()[3];
     }
 }
 
-/// Gives the entry at the front of `entry`, whose command and annex have `command_bytes`, its checksum. Answers it.
+/// Gives the entry at the front of `entry`, whose command and metadata have `command_bytes`, its checksum. Answers it.
 ///
 /// # Panics
 /// If `entry` is shorter than that: the caller wrote it.
@@ -217,8 +217,8 @@ pub struct Entry<'a> {
     pub kind: EntryKind,
     /// The command, without padding.
     pub command: &'a [u8],
-    /// The annex, which is empty in most entries.
-    pub annex: &'a [u8],
+    /// The metadata, which is empty in most entries.
+    pub metadata: &'a [u8],
     /// The whole entry: header, command, padding.
     pub bytes: &'a [u8],
 }
@@ -251,7 +251,7 @@ pub enum EntryError {
     Field {
         /// Where the entry starts.
         offset: usize,
-        /// `command_bytes`, `kind`, `annex`, `index`, `term` or `padding`.
+        /// `command_bytes`, `kind`, `metadata`, `index`, `term` or `padding`.
         field: &'static str,
         /// What it holds.
         value: u64,
@@ -299,10 +299,10 @@ fn decode_at(all: &[u8], offset: usize, check: Check) -> Result<Entry<'_>, Entry
         }
     }
     let kind = header.size_and_kind >> SIZE_BITS;
-    let (kind, (command, annex)) = match EntryKind::from_bits(kind) {
+    let (kind, (command, metadata)) = match EntryKind::from_bits(kind) {
         Some(kind) => (kind, (command, &[][..])),
-        None if kind == HAS_ANNEX >> SIZE_BITS | EntryKind::Command as u32 => {
-            (EntryKind::Command, split_annex(command).ok_or_else(|| field("annex", u64::from(size)))?)
+        None if kind == HAS_METADATA >> SIZE_BITS | EntryKind::Command as u32 => {
+            (EntryKind::Command, split_metadata(command).ok_or_else(|| field("metadata", u64::from(size)))?)
         }
         None => return Err(field("kind", u64::from(kind))),
     };
@@ -321,17 +321,17 @@ fn decode_at(all: &[u8], offset: usize, check: Check) -> Result<Entry<'_>, Entry
         id: EntryId::new(Term(header.term), Index(header.index)),
         kind,
         command,
-        annex,
+        metadata,
         bytes: whole,
     })
 }
 
-/// Splits the bytes behind a header into a command and its annex, which is never empty.
+/// Splits the bytes behind a header into a command and its metadata, which is never empty.
 #[inline]
-fn split_annex(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (both, length) = bytes.split_last_chunk::<ANNEX_LENGTH_BYTES>()?;
-    let annex_bytes = usize::try_from(u32::from_le_bytes(*length)).ok().filter(|bytes| *bytes > 0)?;
-    Some(both.split_at(both.len().checked_sub(annex_bytes)?))
+fn split_metadata(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (both, length) = bytes.split_last_chunk::<METADATA_LENGTH_BYTES>()?;
+    let metadata_bytes = usize::try_from(u32::from_le_bytes(*length)).ok().filter(|bytes| *bytes > 0)?;
+    Some(both.split_at(both.len().checked_sub(metadata_bytes)?))
 }
 
 /// The entries that fill `bytes` from front to end. Ends after the first error.

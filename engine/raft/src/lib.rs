@@ -101,8 +101,8 @@ mod write;
 pub use config::{Change, Config, ConfigError, MEMBERS_MAX};
 pub use entry::{
     COMMAND_BYTES_MAX, Check, ENTRY_ALIGN, ENTRY_HEADER_BYTES, Entry, EntryError, EntryHeader, EntryKind,
-    EntrySpec, annexed_bytes, decode_entry, encode_annexed, encode_entry, encode_unsummed, entries,
-    entry_bytes, sum_entry,
+    EntrySpec, bytes_with_metadata, decode_entry, encode_entry, encode_unsummed, encode_with_metadata,
+    entries, entry_bytes, sum_entry,
 };
 pub use event::{
     ChangeError, Event, Fault, FollowerState, FollowerStatus, Problem, ProposeError, ReadError, ReadId, Role,

@@ -133,20 +133,23 @@ proptest! {
 }
 
 #[test]
-fn an_annex_stands_behind_the_command_and_under_the_checksum() {
-    let length = raft::annexed_bytes(3, 5);
+fn metadata_stands_behind_the_command_and_under_the_checksum() {
+    let length = raft::bytes_with_metadata(3, 5);
     let mut bytes = vec![0xEE; entry_bytes(length)];
-    raft::encode_annexed(&mut bytes, spec(1, 1), (3, b"annex"), |out| out.copy_from_slice(b"set"));
+    raft::encode_with_metadata(&mut bytes, spec(1, 1), (3, b"extra"), |out| out.copy_from_slice(b"set"));
     sum_entry(&mut bytes, length);
     assert_eq!(
         (&bytes[4..8], &bytes[ENTRY_HEADER_BYTES..]),
-        (&[12, 0, 0, 0xA0][..], &b"setannex\x05\0\0\0\0\0\0\0"[..])
+        (&[12, 0, 0, 0xA0][..], &b"setextra\x05\0\0\0\0\0\0\0"[..])
     );
     let entry = decode_entry(&bytes, Check::Checksum).expect("an entry");
-    assert_eq!((entry.kind, entry.command, entry.annex), (EntryKind::Command, &b"set"[..], &b"annex"[..]));
+    assert_eq!((entry.kind, entry.command, entry.metadata), (EntryKind::Command, &b"set"[..], &b"extra"[..]));
     for wrong in [0, 9] {
         bytes[ENTRY_HEADER_BYTES + 8] = wrong;
-        assert!(matches!(decode_entry(&bytes, Check::Shape), Err(EntryError::Field { field: "annex", .. })));
+        assert!(matches!(
+            decode_entry(&bytes, Check::Shape),
+            Err(EntryError::Field { field: "metadata", .. })
+        ));
         assert!(matches!(decode_entry(&bytes, Check::Checksum), Err(EntryError::Checksum { .. })));
     }
 }

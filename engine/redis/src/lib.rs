@@ -83,7 +83,7 @@ pub use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
 /// What a node remembers of its clients' commands, for INFO, SLOWLOG, LATENCY, ACL LOG and MONITOR.
 pub mod activity {
-    pub use crate::exec::{calls::*, users::Denied};
+    pub use crate::exec::{calls::*, counters::*, users::Denied};
     pub use crate::front::activity::*;
 }
 
@@ -104,7 +104,7 @@ pub mod rdb {
 }
 
 /// Transactions over several groups: their steps, and the keys that they borrow.
-pub mod spanning {
+pub mod cross_group {
     pub use crate::entry::{claim::*, step::*};
     pub use crate::exec::scripts::time_ms as script_time_ms;
     pub use crate::exec::{borrowing::*, deciding::Reach};

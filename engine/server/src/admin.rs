@@ -8,7 +8,7 @@ use redis::table::Row;
 use redis::{Ask, Asked, Gather, Plan, Way, refuse};
 
 const fn row(name: &'static str, full_name: &'static str, arity: i8, front: redis::table::Front) -> Row {
-    Row::sub(name, full_name, arity, front).flags("admin stale")
+    Row::sub(name, full_name, arity, front).flags("admin stale").for_tools()
 }
 
 const CHANGES: &str = "nondeterministic_output";
@@ -83,7 +83,8 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 /// RINGRAFT MOMENT. It names no entries where no transactions span the groups.
 fn moment<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if ask.view.spans_groups()
-        || !ask.view.ranges().has_several() && redis::spanning::SPANNING.allowed_at(ask.view.level()).is_ok()
+        || !ask.view.ranges().has_several()
+            && redis::cross_group::CROSS_GROUP.allowed_at(ask.view.level()).is_ok()
     {
         return Plan::Cut;
     }

@@ -4,9 +4,9 @@ use net::level::{Feature, Level};
 use node::app::{Addressee, Fed, Writer};
 use raft::NodeId;
 use redis::StoredScripts;
+use redis::cross_group::TransactionId;
 use redis::notice::{Event, Notice, Place};
 use redis::pack::{self, Pack};
-use redis::spanning::TransactionId;
 use redis::waiting::{Home, News, Waiter};
 
 const EVENT: u8 = 1;

@@ -1,6 +1,6 @@
 //! The entries of one record: what is looked at before they are written, and after they are read.
 
-use raft::{Check, Entry, EntryError, EntryKind, annexed_bytes, decode_entry, entries, sum_entry};
+use raft::{Check, Entry, EntryError, EntryKind, bytes_with_metadata, decode_entry, entries, sum_entry};
 
 use super::{Invalid, RecordHeader};
 
@@ -74,7 +74,7 @@ pub(super) fn seal_entries(record: &RecordHeader, body: &mut [u8]) -> Result<boo
     while !rest.is_empty() {
         let entry = decode_entry(rest, Check::Shape).map_err(unsound)?;
         let (entry_bytes, command_bytes) =
-            (entry.bytes.len(), annexed_bytes(entry.command.len(), entry.annex.len()));
+            (entry.bytes.len(), bytes_with_metadata(entry.command.len(), entry.metadata.len()));
         walk.see(&entry)?;
         // One whose sum is zero gets it again.
         if entry.bytes.starts_with(&[0; size_of::<u32>()]) {

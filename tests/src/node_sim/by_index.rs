@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use redis::Dialect;
-use redis::spanning::Claim;
+use redis::cross_group::Claim;
 use ringraft::kv::{Call, Command, Condition, List, SlotMap, codec, key_slot};
 use testkit::client::read_reply;
 

@@ -17,7 +17,7 @@ use crate::core_sim::trace::Trace;
 const CHANGES: [&str; 4] = ["SPLIT 8192", "MERGE 2 1", "SPLIT 8192", "MERGE 1 3"];
 
 /// Four nodes, so that each group has a guest.
-fn with_guest(random: &mut Rng, trace: Trace) -> Script {
+pub(super) fn with_guest(random: &mut Rng, trace: Trace) -> Script {
     let mut script = Script::begin(random.fork(), trace, 4, |profile| {
         (profile.spanning_clients, profile.regroups, profile.links.lost_per_mille) = (1, true, 0);
         profile.placement =

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
+use redis::cross_group::{Claim, Step, StepAction};
 use redis::pack::Pack;
-use redis::spanning::{Claim, Step, StepAction};
 use ringraft::{
     CheckEntry, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError, SaveSink, Saved, Term,
 };

@@ -121,6 +121,40 @@ pub fn an_older_log_confirms_no_deposed_leader(mut random: Rng, trace: Trace) {
     end_recovered(script, 1);
 }
 
+/// A guest's log goes back, and may have had a vote. A replica that it gains much later recovers before it votes, also after a restart.
+pub fn an_older_log_of_a_guest_does_not_vote(mut random: Rng, trace: Trace) {
+    let mut script = super::group_state_scripts::with_guest(&mut random, trace);
+    super::moving_scripts::regroup(&mut script, "SPLIT 8192");
+    let group = GroupId(2);
+    let (holders, guests): (Vec<_>, Vec<_>) =
+        (0..4).partition(|machine| script.world.is_holder(*machine, group));
+    let (holder, guest) = (holders[0], guests[0]);
+    let older = script.world.take_image(guest);
+    script.restart(guest);
+    script.until_done(guest, "CONFIG SET timeout 999");
+    script.pass(2_000_000);
+    let mixed = script.world.take_image(guest).with(&older, LOG);
+    script.world.put_image(guest, &mixed);
+    script.restart(guest);
+    script.pass(10_000_000);
+    if random.bool() {
+        script.restart(guest);
+        script.until_done(guest, "DEL awake");
+    }
+    script.world.weather.slow(|_, _| 5000);
+    script.send_aside(holder, &format!("RINGRAFT MEMBER MOVE {group} {} {}", holder + 1, guest + 1));
+    let standing = |script: &Script| script.world.machines[guest].raft(group).map(raft::Raft::standing);
+    for _ in 0..10_000 {
+        if standing(&script).is_none() {
+            script.pass(1000);
+        }
+    }
+    let first = standing(&script);
+    script.claim(first == Some(Standing::Recovering), &format!("the new replica is {first:?}"));
+    script.wait("the recovery", |script| standing(script) == Some(Standing::Normal));
+    script.end();
+}
+
 /// A node without its sorted files gets them back. One without its log does not start.
 pub fn an_emptied_folder_loses_nothing(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace, 0);

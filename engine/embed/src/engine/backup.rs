@@ -22,7 +22,7 @@ impl Engine {
     ) -> impl Future<Output = Result<(), BackupError>> + Send + use<P> {
         let (link, dir) = (Arc::clone(&self.link), dir.as_ref().to_owned());
         in_thread("ringraft-backup", move || {
-            Backup { directory: &link.directory, patience: link.deadline }.write(&dir)
+            Backup { directory: &link.directory, timeout: link.deadline }.write(&dir)
         })
     }
 }

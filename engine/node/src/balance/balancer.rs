@@ -19,7 +19,7 @@ const WINDOW: usize = 5;
 /// A node's reports are dropped after this many intervals without a new one.
 pub(super) const MISSED_MAX: u32 = 5;
 /// A merge waits this many times as long as a split, so that no pause of the load undoes a split.
-const MERGE_PATIENCES: u32 = 60;
+const MERGE_HOLD_TIMES: u32 = 60;
 /// The shortest trial. The connections change their shards in the first half of it.
 const TRIAL_MIN: Duration = Duration::from_secs(3);
 /// How long one request of a tool holds the balancer.
@@ -40,7 +40,7 @@ pub(crate) struct Basis<'b> {
     pub(crate) founded: u16,
     pub(crate) sizes: Sizes<'b>,
     /// How long the finding of a split must hold.
-    pub(crate) patience: Duration,
+    pub(crate) hold_time: Duration,
     pub(crate) group_bytes_max: u64,
     /// The least wait of a merge, which deletes the files that could undo a flush.
     pub(crate) reclaim_after: Duration,
@@ -141,12 +141,12 @@ impl Balancer {
 
     /// Judges the reports, and returns the commands for group 0 in their order.
     pub(crate) fn review(&mut self, now: Time, basis: &Basis<'_>) -> Vec<Command> {
-        let &Basis { members, table, sizes, patience, group_bytes_max, .. } = basis;
+        let &Basis { members, table, sizes, hold_time, group_bytes_max, .. } = basis;
         if self.table.is_none_or(|(version, _)| version != table.version) {
             (self.table, self.rests_until) = (Some((table.version, now)), now);
             self.reports.clear();
         }
-        let is_recent = |last: Time| now.saturating_sub(last) <= interval(patience) * MISSED_MAX;
+        let is_recent = |last: Time| now.saturating_sub(last) <= interval(hold_time) * MISSED_MAX;
         self.reports.retain(|node, (_, last)| is_recent(*last) && members.node(*node).is_some());
         let pause = self.pause(now, members, table);
         if pause.is_some() {
@@ -158,7 +158,7 @@ impl Balancer {
             _ => return Vec::new(),
         };
         let commands = match members.trial() {
-            Some(_) if self.table.is_some_and(|(_, since)| now < since + patience.max(TRIAL_MIN)) => {
+            Some(_) if self.table.is_some_and(|(_, since)| now < since + hold_time.max(TRIAL_MIN)) => {
                 Vec::new()
             }
             Some(trial) => self.judge(trial, &loads, basis),
@@ -180,7 +180,7 @@ impl Balancer {
             }
         };
         if !commands.is_empty() {
-            self.rests_until = now + interval(patience) * MISSED_MAX;
+            self.rests_until = now + interval(hold_time) * MISSED_MAX;
         }
         commands
     }
@@ -215,7 +215,12 @@ impl Balancer {
     }
 
     /// Takes new findings in place of the last ones. One that has held keeps its time.
-    fn follow(&mut self, now: Time, &Basis { patience, reclaim_after, .. }: &Basis<'_>, found: Vec<Finding>) {
+    fn follow(
+        &mut self,
+        now: Time,
+        &Basis { hold_time, reclaim_after, .. }: &Basis<'_>,
+        found: Vec<Finding>,
+    ) {
         let before: BTreeMap<Subject, Lasting> =
             self.findings.drain(..).map(|lasting| (lasting.finding.subject(), lasting)).collect();
         let mut subjects = std::collections::BTreeSet::new();
@@ -224,7 +229,7 @@ impl Balancer {
                 matches!(finding, Finding::Merge { .. }) && !runtime::mutant!("balance.merges_at_once");
             let new = Lasting {
                 finding,
-                due: now + if is_merge { reclaim_after.max(patience * MERGE_PATIENCES) } else { patience },
+                due: now + if is_merge { reclaim_after.max(hold_time * MERGE_HOLD_TIMES) } else { hold_time },
                 is_logged: false,
             };
             self.findings

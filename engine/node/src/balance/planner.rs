@@ -94,8 +94,8 @@ impl Planner {
         outlook: &Outlook<'_>,
         leave: &Leave<'_>,
     ) -> Vec<PlacingChange> {
-        let &Basis { members, table, patience, .. } = basis;
-        let (since, missed) = (*self.since.get_or_insert(now), interval(patience) * MISSED_MAX);
+        let &Basis { members, table, hold_time, .. } = basis;
+        let (since, missed) = (*self.since.get_or_insert(now), interval(hold_time) * MISSED_MAX);
         self.heard.retain(|node, _| members.node(*node).is_some_and(Node::is_identified));
         self.left.retain(|_, (_, until)| now < *until);
         self.kept_whole.retain(|kept| now < kept.until && table.ranges.slots(kept.group) == kept.slots);
@@ -138,10 +138,10 @@ impl Planner {
             .collect()
     }
 
-    fn presence(&self, now: Time, node: NodeId, patience: Duration, replace_after: Duration) -> Presence {
+    fn presence(&self, now: Time, node: NodeId, hold_time: Duration, replace_after: Duration) -> Presence {
         let last = self.heard.get(&node).map(|(at, _)| *at);
         match now.saturating_sub(last.or(self.since).unwrap_or(now)) {
-            silence if last.is_some() && silence <= interval(patience) * MISSED_MAX => Presence::Up,
+            silence if last.is_some() && silence <= interval(hold_time) * MISSED_MAX => Presence::Up,
             silence if silence >= replace_after => Presence::Lost,
             _ => Presence::Away,
         }
@@ -156,7 +156,7 @@ impl Planner {
         splits: bool,
     ) -> GroupState {
         let is_up =
-            |node: &NodeId| self.presence(now, *node, basis.patience, outlook.replace_after) == Presence::Up;
+            |node: &NodeId| self.presence(now, *node, basis.hold_time, outlook.replace_after) == Presence::Up;
         // The node that is named counts, also while demand keeps the leadership elsewhere.
         let leader = (outlook.leaders)(group)
             .filter(|_| !holders.is_withdrawn)
@@ -176,7 +176,7 @@ impl Planner {
     fn nodes(
         &self,
         now: Time,
-        Basis { members, table, patience, .. }: &Basis<'_>,
+        Basis { members, table, hold_time, .. }: &Basis<'_>,
         outlook: &Outlook<'_>,
         groups: &[GroupState],
     ) -> Vec<NodeState> {
@@ -188,7 +188,7 @@ impl Planner {
             NodeState {
                 node: node.node,
                 zone: zone.and_then(|place| u16::try_from(place).ok()).unwrap_or(0),
-                presence: self.presence(now, node.node, *patience, outlook.replace_after),
+                presence: self.presence(now, node.node, *hold_time, outlook.replace_after),
                 is_leaving: node.state == MemberState::Leaving,
                 capacity: capacity(held_bytes(groups, node.node), free_bytes),
             }

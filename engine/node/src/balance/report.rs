@@ -10,9 +10,9 @@ use crate::members::encoding::{Fields, Malformed, put_u16, put_u32, put_u64};
 /// The most samples in a report, and of a shard between two reports.
 const SAMPLES_MAX: usize = 512;
 
-/// The time between two reports, if a finding must hold for `patience`.
-pub(crate) fn interval(patience: Duration) -> Duration {
-    (patience / 10).clamp(Duration::from_millis(100), Duration::from_secs(1))
+/// The time between two reports, if a finding must hold for `hold_time`.
+pub(crate) fn interval(hold_time: Duration) -> Duration {
+    (hold_time / 10).clamp(Duration::from_millis(100), Duration::from_secs(1))
 }
 
 /// The bytes that the replicas of a node may take: three quarters of its disk. The rest is for the log and for compactions.

@@ -78,14 +78,14 @@ impl Model {
                 },
             );
             let sizes = |group| self.bytes / u64::from(SLOT_COUNT) * table.ranges.slots(group).len() as u64;
-            let patience = Duration::from_secs(10);
+            let hold_time = Duration::from_secs(10);
             let basis = Basis {
                 members: &self.members,
                 table: &table,
                 founded: 1,
                 sizes: &sizes,
-                patience,
-                reclaim_after: patience,
+                hold_time,
+                reclaim_after: hold_time,
                 group_bytes_max: 4 * GIB,
             };
             let mut commands = self.balancer.review(self.now, &basis);
@@ -219,19 +219,19 @@ fn spanning(busy: u16, free_bytes: u64) -> Report {
 #[test]
 fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
     let members = six_nodes(&[[1, 2, 3], [1, 2, 3]]);
-    let (table, patience) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
+    let (table, hold_time) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
     let basis = Basis {
         members: &members,
         table,
         founded: 1,
         sizes: &|_| GIB,
-        patience,
-        reclaim_after: patience,
+        hold_time,
+        reclaim_after: hold_time,
         group_bytes_max: 4 * GIB,
     };
-    let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: patience, can_split: true };
+    let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: hold_time, can_split: true };
     let place = |report: Report| {
-        let (mut balancer, now) = (Balancer::default(), Time(0) + patience);
+        let (mut balancer, now) = (Balancer::default(), Time(0) + hold_time);
         balancer.review(now, &basis);
         (1..=6).for_each(|id| balancer.hear(now, NodeId(id), report.clone()));
         let commands = balancer.place(now, &basis, &outlook);

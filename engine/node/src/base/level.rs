@@ -34,7 +34,7 @@ pub(crate) const SHIFTS: Feature =
     Feature { what: "time that runs on after clocks were set back", needs: Level(3) };
 
 /// Requests that name their leader's term, and entries that name their [origin](crate::request::origin).
-pub(crate) const TRACING: Feature = Feature { what: "a write that outlives its leader", needs: Level(3) };
+pub(crate) const REQUEST_IDS: Feature = Feature { what: "a write that outlives its leader", needs: Level(3) };
 
 /// The message with which a leader that hands over passes on its memory.
 pub(crate) const HANDOVER: Feature =

@@ -28,12 +28,12 @@ impl Directory {
         group: GroupId,
         kind: Kind,
         bytes: Vec<u8>,
-        patience: Duration,
+        timeout: Duration,
         change: impl FnOnce(Call) -> Call,
     ) -> Completion<CallAnswer> {
         let (completer, answer) = completion();
         let deadline =
-            Time(runtime::now().saturating_add(patience).as_micros().try_into().unwrap_or(u64::MAX));
+            Time(runtime::now().saturating_add(timeout).as_micros().try_into().unwrap_or(u64::MAX));
         let call = Call {
             version: net::ranges::RangeVersion::FIRST,
             group,
@@ -43,7 +43,7 @@ impl Directory {
             files: None,
             is_urgent: false,
             deadline,
-            patience,
+            timeout,
             completer,
         };
         self.shard(self.placement.shard_of(group)).calls.push(change(call));

@@ -36,7 +36,7 @@ pub struct Backup<'d> {
     /// The node.
     pub directory: &'d Directory,
     /// How long one request to a group may take.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Backup<'_> {
@@ -103,7 +103,7 @@ impl Backup<'_> {
     fn ask(&self, group: GroupId, (kind, bytes): (Kind, Vec<u8>)) -> Result<Option<Vec<u8>>, BackupError> {
         let (outcome, answer) = self
             .directory
-            .call(group, kind, bytes, self.patience, |call| Call { version: RangeVersion::ANY, ..call })
+            .call(group, kind, bytes, self.timeout, |call| Call { version: RangeVersion::ANY, ..call })
             .wait()
             .ok_or(BackupError::Dead)?;
         Ok((outcome == Outcome::Done).then_some(answer))
@@ -116,7 +116,7 @@ impl Backup<'_> {
                 ask.group()
             )));
         }
-        let asked = self.directory.call(ask.group(), Kind::Node, Vec::new(), self.patience, |call| Call {
+        let asked = self.directory.call(ask.group(), Kind::Node, Vec::new(), self.timeout, |call| Call {
             files: Some(ask.into()),
             ..call
         });

@@ -41,7 +41,7 @@ pub struct Call {
     /// The time by which the shard must take the call, unless it serves the calls before it.
     pub deadline: Time,
     /// The time that the call may take once the shard has taken it.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Gets the answer.
     pub completer: Completer<CallAnswer>,
 }
@@ -131,12 +131,12 @@ impl CallQueue {
         while taken < count && taken_bytes < bytes {
             let Some(call) = state.waiting.pop_front() else { break };
             state.bytes -= call.bytes.len();
-            if call.deadline <= now && now.saturating_sub(served_at) >= call.patience {
+            if call.deadline <= now && now.saturating_sub(served_at) >= call.timeout {
                 call.completer.complete((Outcome::Busy, Vec::new()));
                 continue;
             }
             (taken, taken_bytes) = (taken + 1, taken_bytes + call.bytes.len());
-            accept(Call { deadline: now + call.patience, ..call });
+            accept(Call { deadline: now + call.timeout, ..call });
         }
         if !state.awaiting_room.is_empty() && state.has_room() {
             state.awaiting_room.clear();
@@ -171,7 +171,7 @@ mod tests {
 
     fn push(queue: &CallQueue, bytes: Vec<u8>, deadline: u64) -> Completion<CallAnswer> {
         let (completer, answer) = completion();
-        let (deadline, patience) = (Time(deadline), Duration::from_micros(5));
+        let (deadline, timeout) = (Time(deadline), Duration::from_micros(5));
         queue.push(Call {
             group: GroupId(1),
             kind: Kind::Write,
@@ -181,7 +181,7 @@ mod tests {
             files: None,
             is_urgent: false,
             deadline,
-            patience,
+            timeout,
             completer,
         });
         answer

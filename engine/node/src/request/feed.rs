@@ -25,8 +25,8 @@ pub(crate) struct Poll {
     pub(crate) wants_state: bool,
 }
 
-/// The term and the number of a traced request.
-pub(crate) type Traced = (Term, u64);
+/// The term and the number of an identified request.
+pub(crate) type RequestId = (Term, u64);
 
 /// The answer to a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) struct Portion {
     pub(crate) has_gap: bool,
     pub(crate) lacks_changes: bool,
     /// Each event, with the guest's own request if that has caused it.
-    pub(crate) events: Vec<(Option<Traced>, Vec<u8>)>,
+    pub(crate) events: Vec<(Option<RequestId>, Vec<u8>)>,
 }
 
 /// The answer to an inquiry.
@@ -69,14 +69,14 @@ impl Poll {
 }
 
 impl Portion {
-    /// Appends `[poll][to 8][gap 1][lacks changes 1]` and the events, each `[traced 1]`, `[term 8][number 8]` if so, and its bytes.
+    /// Appends `[poll][to 8][gap 1][lacks changes 1]` and the events, each `[identified 1]`, `[term 8][number 8]` if so, and its bytes.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         self.poll.encode(out);
         put_u64(out, self.to.0);
         out.extend([u8::from(self.has_gap), self.lacks_changes.into()]);
-        for (traced, bytes) in &self.events {
-            out.push(traced.is_some().into());
-            traced
+        for (identified, bytes) in &self.events {
+            out.push(identified.is_some().into());
+            identified
                 .iter()
                 .flat_map(|(term, sequence)| [term.0, *sequence])
                 .for_each(|number| put_u64(out, number));
@@ -89,8 +89,8 @@ impl Portion {
             (Poll::read(fields)?, Index(fields.u64()?), fields.flag()?, fields.flag()?);
         let mut events = Vec::new();
         while !fields.0.is_empty() {
-            let traced = if fields.flag()? { Some((Term(fields.u64()?), fields.u64()?)) } else { None };
-            events.push((traced, fields.long_bytes()?.to_vec()));
+            let identified = if fields.flag()? { Some((Term(fields.u64()?), fields.u64()?)) } else { None };
+            events.push((identified, fields.long_bytes()?.to_vec()));
         }
         Ok(Portion { poll, to, has_gap, lacks_changes, events })
     }

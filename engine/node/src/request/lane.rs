@@ -16,7 +16,7 @@ impl Lane {
 impl ReplyTo {
     #[inline]
     pub(crate) fn lane(self) -> Lane {
-        let ReplyTo::Client(ticket) = self else { return self.trace().lane };
+        let ReplyTo::Client(ticket) = self else { return self.routing().lane };
         let shard = ticket.origin.map_or(0, |shard| u32::from(shard) + 1);
         let name = 1 + (ticket.socket.slot().wrapping_add(shard * 2053) & 0x3fff) as u16;
         match ticket.is_ordered {

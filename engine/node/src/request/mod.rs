@@ -20,7 +20,7 @@ use runtime::SocketId;
 use smallvec::SmallVec;
 
 use crate::base::wire::{Call, CallKind, Forwarder, Topic};
-pub use crate::base::wire::{Class, Lane, Trace};
+pub use crate::base::wire::{Class, Lane, Routing};
 pub use machine::call::{CallAnswer, Outcome};
 pub use retry::Retried;
 pub(crate) use retry::Retry;
@@ -33,7 +33,7 @@ pub enum ReplyTo {
     /// A front of this node.
     Client(Ticket),
     /// Request `sequence` of another node's shard, which forwarded it to this one.
-    Peer { node: NodeId, shard: u16, sequence: u64, trace: Trace, is_speculative: bool },
+    Peer { node: NodeId, shard: u16, sequence: u64, routing: Routing, is_speculative: bool },
     /// A call through the library, by its number on this shard.
     Handle { call: u64 },
     /// This shard's comparison of clocks.
@@ -72,25 +72,27 @@ impl ReplyTo {
         self.ticket().map(|ticket| (ticket.origin, ticket.socket))
     }
 
-    /// The node and number of a traced request.
+    /// The node and number of an identified request.
     #[inline]
     pub(crate) fn origin(self) -> Option<(NodeId, u64)> {
         match self {
-            ReplyTo::Peer { node, sequence, trace, .. } if trace.is_traced() => Some((node, sequence)),
+            ReplyTo::Peer { node, sequence, routing, .. } if routing.has_request_id() => {
+                Some((node, sequence))
+            }
             _ => None,
         }
     }
 
-    /// The trace of a request of another node.
+    /// The routing of a request of another node.
     #[inline]
-    pub(crate) fn trace(self) -> Trace {
-        if let ReplyTo::Peer { trace, .. } = self { trace } else { Trace::default() }
+    pub(crate) fn routing(self) -> Routing {
+        if let ReplyTo::Peer { routing, .. } = self { routing } else { Routing::default() }
     }
 
     #[inline]
     pub(crate) fn class(&self) -> Class {
         match self {
-            ReplyTo::Client(Ticket { class, .. }) | ReplyTo::Peer { trace: Trace { class, .. }, .. } => {
+            ReplyTo::Client(Ticket { class, .. }) | ReplyTo::Peer { routing: Routing { class, .. }, .. } => {
                 *class
             }
             _ => Class::InOrder,
@@ -105,13 +107,8 @@ impl ReplyTo {
     /// The node that has confirmed the leader for this read, if one has.
     #[inline]
     pub(crate) fn witness(&self) -> Option<NodeId> {
-        let ReplyTo::Peer { node, trace, .. } = self else { return None };
-        (trace.forwarder == Forwarder::Witness && trace.is_traced()).then_some(*node)
-    }
-
-    /// The outcome of a request that was not applied and whose bytes are gone. The origin of a traced one has them, and tries again.
-    pub(crate) fn unapplied(self, otherwise: Outcome) -> Outcome {
-        if self.origin().is_some() { Outcome::NotLeader } else { otherwise }
+        let ReplyTo::Peer { node, routing, .. } = self else { return None };
+        (routing.forwarder == Forwarder::Witness && routing.has_request_id()).then_some(*node)
     }
 
     /// The source of the request, if it is a [speculative](Purpose::Speculative) read.
@@ -189,8 +186,17 @@ pub struct RequestHead {
 pub(crate) struct Unanswered {
     /// Its number on the link.
     pub(crate) sequence: u64,
-    pub(crate) head: RequestHead,
+    pub(crate) owner: Owner,
     pub(crate) silence: Silence,
+}
+
+/// The part that keeps a request while another node has it. A link knows no more of the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The router of this group.
+    Router(GroupId),
+    /// The asker of a question to the node itself.
+    Asker(ReplyTo),
 }
 
 /// Why a forwarded request gets no answer.
@@ -235,8 +241,9 @@ impl RequestHead {
             CallKind::Question(_) => Kind::Node,
         };
         let is_speculative = matches!(call.kind, CallKind::SpeculativeRead);
-        let Call { sequence, trace, .. } = call;
-        let reply_to = ReplyTo::Peer { node: from.node, shard: from.shard, sequence, trace, is_speculative };
+        let Call { sequence, routing, .. } = call;
+        let reply_to =
+            ReplyTo::Peer { node: from.node, shard: from.shard, sequence, routing, is_speculative };
         let deadline = now + Duration::from_micros(u64::from(call.time_left_us));
         RequestHead {
             group: call.group,
@@ -262,11 +269,11 @@ impl RequestHead {
     }
 
     /// The outcome of a request that was not taken by its deadline.
-    /// `no_room`: this node leads the group and its log is full. `is_crowded`: the leader is overloaded.
-    pub(crate) fn refusal(&self, no_room: bool, is_crowded: bool) -> Outcome {
+    /// `no_room`: this node leads the group and its log is full. `is_busy`: the leader is overloaded.
+    pub(crate) fn refusal(&self, no_room: bool, is_busy: bool) -> Outcome {
         match self.kind {
             Kind::Write | Kind::Decide if no_room => Outcome::NoSpace,
-            _ if is_crowded => Outcome::Busy,
+            _ if is_busy => Outcome::Busy,
             _ => Outcome::Refused,
         }
     }

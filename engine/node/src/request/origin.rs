@@ -1,12 +1,12 @@
 //! The origin of an entry: the node that forwarded its request, and the request's number there.
 //!
-//! A *traced* request names the term in which it may be led, and its entry names its origin in an annex. So the origin learns the
+//! An *identified* request names the term in which it may be led, and its entry names its origin in metadata. So the origin learns the
 //! outcome from its own replica if the leader never answers: it meets the entry, or a later term without it.
 //!
-//! | bytes of an annex | hold |
+//! | bytes of metadata | hold |
 //! |---|---|
 //! | 2, 8 | the node, and the request's number |
-//! | 1 | bit 0: the leader has decided the command, so that applying it does not give its reply. Above it: 0, or 1 more than the bits of [`Trace::awaited`] if the reply is to be kept |
+//! | 1 | bit 0: the leader has decided the command, so that applying it does not give its reply. Above it: 0, or 1 more than the bits of [`Routing::awaited`] if the reply is to be kept |
 //! | 8, 4, n, repeated | the number, length and bytes of an answer that only the leader has |
 //!
 //! A *guest* has no replica that could tell it. So all replicas keep the replies to its requests, until a later entry shows that it has them.
@@ -15,32 +15,32 @@
 
 use raft::{NodeId, Term};
 
-use crate::base::wire::{Forwarder, Trace};
+use crate::base::wire::{Forwarder, Routing};
 
-/// The most bytes of answers in one annex. A longer reply is lost with its leader.
+/// The most bytes of answers in one entry's metadata. A longer reply is lost with its leader.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// The bytes of an annex without answers.
+/// The bytes of metadata without answers.
 const HEAD_BYTES: usize = 11;
 
 /// The bytes in front of each answer.
 const ANSWER_HEAD_BYTES: usize = 12;
 
-/// The largest request that is traced. It leaves room for an annex, and for what screening adds.
+/// The largest request that is identified. It leaves room for metadata, and for what screening adds.
 pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;
 
 /// The bits of a term that its tag has.
 const TAG_MASK: u64 = (1 << 31) - 1;
 
-impl Trace {
-    /// The trace of a request for `term`, or none.
-    pub(crate) fn new(term: Option<Term>, awaited: u16) -> Trace {
+impl Routing {
+    /// The routing of a request for `term`, or none.
+    pub(crate) fn new(term: Option<Term>, awaited: u16) -> Routing {
         let tag = |term: Term| u32::try_from(term.0 & TAG_MASK).expect("masked");
-        term.map_or(Trace::default(), |term| Trace { term_tag: tag(term), awaited, ..Trace::default() })
+        term.map_or(Routing::default(), |term| Routing { term_tag: tag(term), awaited, ..Routing::default() })
     }
 
     #[inline]
-    pub(crate) fn is_traced(self) -> bool {
+    pub(crate) fn has_request_id(self) -> bool {
         self.term_tag != 0
     }
 
@@ -49,14 +49,14 @@ impl Trace {
         sequence.saturating_sub(self.awaited.into())
     }
 
-    /// Whether the request is traced, and may be led only in another term than this.
+    /// Whether the request is identified, and may be led only in another term than this.
     #[inline]
     pub(crate) fn is_stale_in(self, term: Term) -> bool {
-        self.is_traced() && self.term_tag != Trace::new(Some(term), 0).term_tag
+        self.has_request_id() && self.term_tag != Routing::new(Some(term), 0).term_tag
     }
 }
 
-/// The annex of an entry.
+/// The metadata of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin<'a> {
     pub(crate) node: NodeId,
@@ -68,21 +68,22 @@ pub(crate) struct Origin<'a> {
 }
 
 impl<'a> Origin<'a> {
-    /// Appends the annex for a command of `command_bytes`. It gets those of the `answers` that fit, the last one first.
+    /// Appends the metadata for a command of `command_bytes`. It gets those of the `answers` that fit, the last one first.
     pub(crate) fn write(
         (node, sequence, is_decided): (NodeId, u64, bool),
-        trace: Trace,
+        routing: Routing,
         answers: impl DoubleEndedIterator<Item = (u64, &'a [u8])>,
         command_bytes: usize,
         out: &mut Vec<u8>,
     ) {
         out.extend(node.0.to_le_bytes());
         out.extend(sequence.to_le_bytes());
-        let bits = u8::try_from(u16::BITS - trace.awaited.leading_zeros()).expect("at most 16");
+        let bits = u8::try_from(u16::BITS - routing.awaited.leading_zeros()).expect("at most 16");
         out.push(
-            u8::from(is_decided) | if trace.forwarder != Forwarder::Guest { 0 } else { (bits + 1) << 1 },
+            u8::from(is_decided) | if routing.forwarder != Forwarder::Guest { 0 } else { (bits + 1) << 1 },
         );
-        let in_entry = raft::COMMAND_BYTES_MAX.saturating_sub(raft::annexed_bytes(command_bytes, HEAD_BYTES));
+        let in_entry =
+            raft::COMMAND_BYTES_MAX.saturating_sub(raft::bytes_with_metadata(command_bytes, HEAD_BYTES));
         let mut room = in_entry.min(ANSWER_BYTES_MAX);
         for (sequence, answer) in answers.rev() {
             let Some(left) = room.checked_sub(ANSWER_HEAD_BYTES + answer.len()) else { continue };
@@ -93,10 +94,10 @@ impl<'a> Origin<'a> {
         }
     }
 
-    /// Reads an annex. `None`: it is too short.
+    /// Reads metadata. `None`: it is too short.
     #[inline]
-    pub(crate) fn read(annex: &'a [u8]) -> Option<Origin<'a>> {
-        let (node, rest) = annex.split_first_chunk()?;
+    pub(crate) fn read(metadata: &'a [u8]) -> Option<Origin<'a>> {
+        let (node, rest) = metadata.split_first_chunk()?;
         let (sequence, rest) = rest.split_first_chunk()?;
         let (flags, answers) = rest.split_first()?;
         let (node, sequence) = (NodeId(u16::from_le_bytes(*node)), u64::from_le_bytes(*sequence));
@@ -122,32 +123,32 @@ impl<'a> Origin<'a> {
 mod tests {
     use super::*;
 
-    fn annex(answers: &[(u64, &[u8])], command_bytes: usize) -> Vec<u8> {
-        let mut annex = Vec::new();
+    fn metadata(answers: &[(u64, &[u8])], command_bytes: usize) -> Vec<u8> {
+        let mut metadata = Vec::new();
         Origin::write(
             (NodeId(2), 9, true),
-            Trace::default(),
+            Routing::default(),
             answers.iter().copied(),
             command_bytes,
-            &mut annex,
+            &mut metadata,
         );
-        annex
+        metadata
     }
 
-    fn numbers(annex: &[u8]) -> Vec<u64> {
-        Origin::read(annex).unwrap().answers().map(|(sequence, _)| sequence).collect()
+    fn numbers(metadata: &[u8]) -> Vec<u64> {
+        Origin::read(metadata).unwrap().answers().map(|(sequence, _)| sequence).collect()
     }
 
     #[test]
-    fn the_bytes_of_an_annex_stay_as_they_are_in_logs() {
-        let annex = annex(&[(9, b":1")], 5);
-        assert_eq!(annex, b"\x02\0\x09\0\0\0\0\0\0\0\x01\x09\0\0\0\0\0\0\0\x02\0\0\0:1");
-        let origin = Origin::read(&annex).unwrap();
+    fn the_bytes_of_metadata_stay_as_they_are_in_logs() {
+        let metadata = metadata(&[(9, b":1")], 5);
+        assert_eq!(metadata, b"\x02\0\x09\0\0\0\0\0\0\0\x01\x09\0\0\0\0\0\0\0\x02\0\0\0:1");
+        let origin = Origin::read(&metadata).unwrap();
         assert_eq!((origin.node, origin.sequence, origin.is_decided), (NodeId(2), 9, true));
         assert!(origin.answers().eq([(9, &b":1"[..])]));
-        for cut in 0..annex.len() {
+        for cut in 0..metadata.len() {
             assert_eq!(
-                Origin::read(&annex[..cut]).map(|origin| origin.answers().count()),
+                Origin::read(&metadata[..cut]).map(|origin| origin.answers().count()),
                 (cut >= HEAD_BYTES).then_some(0)
             );
         }
@@ -155,19 +156,19 @@ mod tests {
 
     #[test]
     fn the_window_of_a_guest_covers_all_that_it_awaits() {
-        let window = |trace: Trace| {
-            let mut annex = Vec::new();
-            Origin::write((NodeId(2), 9, false), trace, std::iter::empty(), 5, &mut annex);
-            Origin::read(&annex).unwrap().window
+        let window = |routing: Routing| {
+            let mut metadata = Vec::new();
+            Origin::write((NodeId(2), 9, false), routing, std::iter::empty(), 5, &mut metadata);
+            Origin::read(&metadata).unwrap().window
         };
-        let trace = |awaited| Trace::new(Some(Term(3)), awaited);
+        let routing = |awaited| Routing::new(Some(Term(3)), awaited);
         assert_eq!(
             [0, 1, 5, 8, u16::MAX]
-                .map(|awaited| window(Trace { forwarder: Forwarder::Guest, ..trace(awaited) })),
+                .map(|awaited| window(Routing { forwarder: Forwarder::Guest, ..routing(awaited) })),
             [1, 2, 8, 16, u64::MAX].map(Some)
         );
         assert_eq!(
-            (window(trace(5)), Trace { forwarder: Forwarder::Guest, ..trace(5) }.is_stale_in(Term(3))),
+            (window(routing(5)), Routing { forwarder: Forwarder::Guest, ..routing(5) }.is_stale_in(Term(3))),
             (None, false)
         );
     }
@@ -175,12 +176,12 @@ mod tests {
     #[test]
     fn answers_beyond_the_room_are_left_out_and_the_own_reply_comes_first() {
         let half = vec![0; ANSWER_BYTES_MAX / 2];
-        assert_eq!(numbers(&annex(&[(6, b"short"), (7, &half), (9, &half)], 5)), [9, 6]);
+        assert_eq!(numbers(&metadata(&[(6, b"short"), (7, &half), (9, &half)], 5)), [9, 6]);
         let largest = raft::COMMAND_BYTES_MAX - 20;
-        let annex = annex(&[(9, b":1")], largest);
+        let metadata = metadata(&[(9, b":1")], largest);
         assert!(
-            numbers(&annex).is_empty()
-                && raft::annexed_bytes(largest, annex.len()) <= raft::COMMAND_BYTES_MAX
+            numbers(&metadata).is_empty()
+                && raft::bytes_with_metadata(largest, metadata.len()) <= raft::COMMAND_BYTES_MAX
         );
     }
 }

@@ -3,7 +3,7 @@
 use net::ranges::RangeVersion;
 use raft::GroupId;
 
-use super::{Kind, Offer, Outcome, encoded};
+use super::{Kind, Offer, Outcome, ReplyTo, encoded};
 
 /// Why a request returns to its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,11 @@ impl Retry {
             Retry::CrossGroup if head.is_forwarded => (Outcome::Spans, Vec::new()),
             Retry::CrossGroup => (Outcome::Spans, Retried::encode(request)),
         }
+    }
+
+    /// The answer to a request whose bytes are gone here: [`Retry::NotLeader`] if its origin has kept them, and else `refusal`.
+    pub(crate) fn without_bytes(to: ReplyTo, refusal: Outcome) -> Outcome {
+        if to.origin().is_some() { Outcome::NotLeader } else { refusal }
     }
 }
 

@@ -52,6 +52,12 @@ impl Answers {
         self.push_bytes(request.0.reply_to, outcome, bytes.into());
     }
 
+    /// The same for a request [whose bytes are gone](Retry::without_bytes).
+    #[cold]
+    pub(crate) fn retry_or_refuse(&mut self, to: ReplyTo) {
+        self.fail(to, Retry::without_bytes(to, Outcome::Refused));
+    }
+
     pub(crate) fn new(lookups: Lookups) -> Answers {
         Answers { lookups, ..Answers::default() }
     }
@@ -255,7 +261,7 @@ mod tests {
                 shard: 0,
                 sequence: 0,
                 is_speculative,
-                trace: crate::request::Trace::default(),
+                routing: crate::request::Routing::default(),
             };
             if !answers.refuses_unasked(to) {
                 answers.push_read(to, &mut vec![0; bytes.expect("it does not run")]);

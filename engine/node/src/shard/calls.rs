@@ -19,7 +19,7 @@ const CALLS_MAX: usize = 16_384;
 const CALL_BYTES_MAX: usize = 16 << 20;
 
 /// A call waits this much longer for the level while group 0 has a leader, as a new cluster takes several steps to it.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(10);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open calls, by number.
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl Calls {
     pub(super) fn release(&mut self, turn: &Turn, has_level: bool, requests: &mut Vec<Request>) {
         let takes_named = turn.directory.takes_named();
         let is_led = turn.directory.groups.get(raft::GroupId(0)).is_some_and(|facts| facts.leader.is_some());
-        let patience = if is_led { LEVEL_PATIENCE } else { Duration::ZERO };
+        let timeout = if is_led { LEVEL_TIMEOUT } else { Duration::ZERO };
         while let Some((request, fallback)) = self.held.pop_front() {
             let ReplyTo::Handle { call } = request.head.reply_to else { unreachable!("`take` made it") };
             let head = RequestHead { deadline: turn.now + turn.settings.options.deadline, ..request.head };
@@ -89,7 +89,7 @@ impl Calls {
                     Some(bytes) => requests.push(Request { head, bytes }),
                     None => self.complete(call, Outcome::NotKnown, Cow::default()),
                 },
-                Some(_) if turn.is_stopping || request.head.deadline + patience <= turn.now => {
+                Some(_) if turn.is_stopping || request.head.deadline + timeout <= turn.now => {
                     self.complete(call, Outcome::Refused, Cow::default());
                 }
                 Some(_) => return self.held.push_front((request, fallback)),

@@ -205,7 +205,8 @@ impl Parts {
             groups.tick(turn.now, log);
             for replica in groups.numbers() {
                 groups.follow_core(log, replica);
-                Intake { turn, log, peers, groups }.retry_held(replica);
+                let group = groups[replica].group;
+                Intake { turn, log, peers, groups }.retry_held(group);
                 groups.persist(log, replica);
             }
             log.end_turn(turn.now, None);

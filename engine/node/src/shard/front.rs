@@ -238,7 +238,7 @@ impl Host<'_> {
 
     /// Whether this shard has lately led a group in a term.
     pub fn has_led(&self, group: GroupId, term: raft::Term) -> bool {
-        self.groups.number_of(group).is_some_and(|number| self.groups[number].led_terms.contains(&Some(term)))
+        self.groups.number_of(group).is_some_and(|number| self.groups[number].has_led_in(term))
     }
 
     /// The pulse for the front's long work.

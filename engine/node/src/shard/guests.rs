@@ -21,7 +21,7 @@ impl<D: Disk> Shard<D> {
     pub(super) fn answer_guest(&mut self, request: FilesRequest) {
         let Shard { turn, groups, store, .. } = self;
         match request.ask {
-            ask if groups.held_number_of(ask.group()).is_some() || store.keeps_files_for(&request) => {
+            ask if groups.number_of(ask.group()).is_some() || store.keeps_files_for(&request) => {
                 store.answer_backup(turn, groups, request)
             }
             // The file has gone with this node's replica, and no other node has the same.
@@ -83,7 +83,7 @@ impl<D: Disk> Shard<D> {
             .iter()
             .find(|(client, of, _)| (*client, *of) == (request.client, group))
             .map(|(.., node)| *node);
-        let guest = groups.number_of(group).and_then(|number| groups[number].router.guest());
+        let guest = groups.router(group).and_then(|router| router.guest());
         let is_local =
             guest.is_none() || request.moment != Some(MomentStep::Pause) && store.keeps_files_for(&request);
         if known.is_none() && is_local {

@@ -63,7 +63,7 @@ use crate::directory::checkups::Symptoms;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, Offers, Outcome, ReplyTo, Request, RequestHead, Unanswered};
+use crate::request::{Kind, Offers, Outcome, Owner, ReplyTo, Request, Unanswered};
 use admission::{Deferred, FromThreads};
 use background::{Background, Job};
 use calls::Calls;
@@ -402,24 +402,23 @@ impl<D: Disk> Shard<D> {
 
     fn handle_unanswered(&mut self, requests: Vec<Unanswered>) {
         for request in requests {
-            if !self.end_question(&request.head, Outcome::Unknown, &[]) {
-                self.intake().handle_unanswered(request);
+            match request.owner {
+                Owner::Router(group) => self.intake().handle_unanswered(group, request),
+                Owner::Asker(to) => self.end_question(to, Outcome::Unknown, &[]),
             }
         }
     }
 
-    /// Ends a request to another node itself. False: the request is for a group, and was left as it is.
-    fn end_question(&mut self, head: &RequestHead, outcome: Outcome, bytes: &[u8]) -> bool {
-        match (head.reply_to, head.kind) {
-            (ReplyTo::Front { number }, _) => {
+    /// Ends a request to another node itself.
+    fn end_question(&mut self, to: ReplyTo, outcome: Outcome, bytes: &[u8]) {
+        match to {
+            ReplyTo::Front { number } => {
                 let part = if outcome == Outcome::Done { bytes } else { &[] };
                 self.with_front(|front, host| front.handle_part(host, number, part));
             }
-            (ReplyTo::Files { number }, _) => self.handle_files(number, bytes),
-            (to, Kind::Node) => self.turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
-            _ => return false,
+            ReplyTo::Files { number } => self.handle_files(number, bytes),
+            _ => self.turn.answers.push(to, outcome, |out| out.extend_from_slice(bytes)),
         }
-        true
     }
 
     // ---- Phase 3: dispatch
@@ -570,16 +569,17 @@ impl<D: Disk> Shard<D> {
         turn.directory.shard(turn.shard).beats.record(turn.now, (turn.node(), turn.shard), beat);
         *turn.directory.shard(turn.shard).symptoms() = Symptoms {
             is_stalled: !beat.is_healthy,
-            has_long_work: groups.iter().any(|replica| replica.router.has_seen_work(turn.now)),
+            has_long_work: groups.routers().any(|(_, router)| router.has_seen_work(turn.now)),
             write_time: log.write_time(turn.now),
             unconnected: peers.unconnected().collect(),
         };
         let is_for_all = turn.now >= self.next_heartbeat_for_all;
         if is_for_all {
             // These fall on the times of bulletins, and share their frames.
-            let is_patient = turn.settings.options.election_timeout.as_micros()
+            let has_long_timeout = turn.settings.options.election_timeout.as_micros()
                 >= u128::from(2 * SLOW_HEARTBEAT_INTERVAL_US);
-            let interval_us = if is_patient { SLOW_HEARTBEAT_INTERVAL_US } else { HEARTBEAT_INTERVAL_US };
+            let interval_us =
+                if has_long_timeout { SLOW_HEARTBEAT_INTERVAL_US } else { HEARTBEAT_INTERVAL_US };
             self.next_heartbeat_for_all = Time((turn.now.0 / interval_us + 1) * interval_us);
         }
         peers.queue_heartbeat(beat, (!is_for_all).then(|| groups.partners(turn)).flatten().as_ref());
@@ -625,7 +625,7 @@ impl<D: Disk> Shard<D> {
         groups.post_shares(turn, peers, !log.is_disk_full());
         groups.review_room(turn, peers, log.is_disk_full());
         groups.review_holding(turn, log, peers);
-        if let Some(replica) = store.destroy_retired(turn, log, groups) {
+        while let Some(replica) = store.destroy_retired(turn, log, groups) {
             peers.forget_replica(replica);
         }
         store.review(turn, log, groups);
@@ -661,9 +661,11 @@ impl<D: Disk> Shard<D> {
             place += 1;
             self.groups.follow_core(&mut self.log, replica);
             self.route_outputs();
-            self.intake().retry_held(replica);
+            let group = self.groups[replica].group;
+            self.intake().retry_held(group);
             self.groups.persist(&mut self.log, replica);
         }
+        self.intake().visit_absent();
         self.route_outputs();
         self.turn.fatal.take().map_or(Ok(()), Err)?;
         self.log.note_time(self.turn.read_clock());
@@ -681,10 +683,10 @@ impl<D: Disk> Shard<D> {
         let applied_bytes = self.applier().apply(held_replica, are_memtables_full);
         self.store.count_applied(applied_bytes);
         self.route_outputs();
+        self.applier().check_leases(); // before new members can retire a replica
         if let Some(members) = self.cluster.publish(&mut self.turn, &self.groups) {
             self.adopt_members(members);
         }
-        self.applier().check_leases();
         self.store.load_blocks(&mut self.turn, &mut self.groups)
     }
 
@@ -794,6 +796,7 @@ impl<D: Disk> Shard<D> {
         peers.flush(turn.now, log, groups.senders(), |bytes| {
             turn.pacer.take_entries(turn.now, bytes as u64).map_err(|time| turn.wake_by(time)).is_ok()
         });
+        groups.follow_resigned(log);
         self.follow_links();
         self.with_front(|front, host| front.flush(host));
     }

@@ -84,13 +84,13 @@ pub(super) struct Lag {
     /// The same in rounds. From 1 on the next round is overdue.
     pub(super) rounds: u64,
     /// The log or the memtables are near their limit.
-    pub(super) is_crowded: bool,
+    pub(super) is_near_cap: bool,
 }
 
 impl Lag {
     /// The slices that a flush takes between two turns. `None`: it is in no hurry.
     pub(super) fn slices_per_turn(self) -> Option<u32> {
-        match if self.is_crowded { u64::MAX } else { self.rounds } {
+        match if self.is_near_cap { u64::MAX } else { self.rounds } {
             0 => None,
             1 => Some(1),
             2 => Some(4),

@@ -15,6 +15,7 @@ use crate::base::io::Action;
 use crate::base::level::{Level, TYPED_FRAMES};
 use crate::base::wire::older::Translated;
 use crate::base::wire::{CallKind, Note, Topic};
+use crate::request::Owner;
 use crate::request::{Outcome, ReplyTo, Request, RequestHead, offers};
 
 impl<D: Disk> Shard<D> {
@@ -94,17 +95,20 @@ impl<D: Disk> Shard<D> {
             {
                 continue;
             }
+            runtime::mutant!("placing.message_makes_replica" => self.groups.gain_replica(&mut self.turn, message.group));
             let incoming =
                 Incoming { from: peer.node, message, entries: &tail[range], configs, is_sender_lost };
-            self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_crowded);
+            self.groups.step(now, &mut self.log, incoming, |log| self.store.lag(log).is_near_cap);
             self.route_outputs();
         }
         self.peers.note_answers(now, link, frame.replies().map(|(_, _, range)| range.len()).sum());
         for (sequence, outcome, range) in frame.replies() {
-            if let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range])
-                && !self.end_question(&answered.head, answered.outcome, &answered.bytes)
-            {
-                self.intake().handle_reply(peer.node, answered);
+            let Some(answered) = self.peers.handle_reply(link, sequence, outcome, &tail[range]) else {
+                continue;
+            };
+            match answered.owner {
+                Owner::Router(group) => self.intake().handle_reply(peer.node, group, answered),
+                Owner::Asker(to) => self.end_question(to, answered.outcome, &answered.bytes),
             }
         }
         let mut requests = SmallVec::<[_; 32]>::with_capacity(frame.calls().len());

@@ -15,7 +15,7 @@ use crate::tls::{Sockets, TlsState};
 /// How often the driver looks whether a receive has ended, which is no event.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_micros(100);
 /// A connection that is still in use after this time is closed. Only a client that reads nothing of TLS's own messages causes that.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a connection takes along.
 struct Baggage {
@@ -52,7 +52,7 @@ impl Leavers {
         self.0.push(Leaver {
             socket,
             shard,
-            deadline: now + PATIENCE,
+            deadline: now + TIMEOUT,
             baggage: Baggage { state, late: Vec::new(), ended: None },
         });
     }

@@ -114,7 +114,7 @@ impl Alone {
             fallback: None,
             files: None,
             is_urgent: false,
-            patience: Default::default(),
+            timeout: Default::default(),
         })]);
         completion
     }

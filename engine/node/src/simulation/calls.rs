@@ -18,7 +18,7 @@ use machine::call::completion::completion;
 use machine::call::request;
 use machine::format::Format::Postcard;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 const PLAIN: &str = "postcard holds the types of a simulation";
 
@@ -36,7 +36,7 @@ impl<D: Disk> Node<D> {
         for (shard, sender) in self.directory.shards.iter().zip(&self.senders) {
             shard.calls.take((Time(0), Time(0)), usize::MAX, usize::MAX, |call| {
                 let _full =
-                    sender.try_send(ShardMessage::Call(Call { deadline: now + call.patience, ..call }));
+                    sender.try_send(ShardMessage::Call(Call { deadline: now + call.timeout, ..call }));
             });
         }
     }
@@ -77,8 +77,8 @@ impl<D: Disk> Node<D> {
                 fallback: None,
                 files: None,
                 is_urgent: false,
-                deadline: now + PATIENCE,
-                patience: PATIENCE,
+                deadline: now + TIMEOUT,
+                timeout: TIMEOUT,
                 completer,
             });
             let _full = self.senders[usize::from(shard)].try_send(call);

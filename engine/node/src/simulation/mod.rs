@@ -337,10 +337,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The groups that have a replica on `shard`.
+    /// The groups that have started on `shard`.
     pub fn groups(&self, shard: u16) -> Vec<GroupId> {
-        let replicas = self.running(shard).map(|running| running.groups.iter());
-        replicas.into_iter().flatten().map(|replica| replica.group).collect()
+        let routers = self.running(shard).map(|running| running.groups.routers());
+        routers.into_iter().flatten().map(|(group, _)| group).collect()
     }
 
     /// The number of members that do not leave, as far as this node knows.
@@ -361,7 +361,7 @@ impl<D: Disk> Node<D> {
     /// The core of a replica. `None`: the node does not hold the group.
     pub fn raft(&self, shard: u16, group: GroupId) -> Option<&Raft> {
         let running = self.running(shard)?;
-        running.groups.held_number_of(group).map(|number| &running.groups[number].raft)
+        running.groups.number_of(group).map(|number| &running.groups[number].raft)
     }
 
     /// Whether a replica's machine is in a paused task.
@@ -373,7 +373,7 @@ impl<D: Disk> Node<D> {
     /// The user's machine of a replica. `None`: it has stopped, or is busy.
     pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn App> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };
-        let number = running.groups.held_number_of(group)?;
+        let number = running.groups.number_of(group)?;
         running.groups[number].machine.user()
     }
 
@@ -407,10 +407,10 @@ impl<D: Disk> Node<D> {
                         EntryKind::Command if group == GroupId(0) => level_needed(entry.command),
                         _ => Level::FIRST,
                     }
-                    .max(if entry.annex.is_empty() {
+                    .max(if entry.metadata.is_empty() {
                         Level::FIRST
                     } else {
-                        crate::base::level::TRACING.needs
+                        crate::base::level::REQUEST_IDS.needs
                     }),
                 });
             }

@@ -26,7 +26,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between two log lines about that.
 const TELL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a member may be out of reach, or a name unknown.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a later start waits for an answer. A node that is a cluster by itself waits longer, since that may be an accident.
 const MEMBER_WAIT: Duration = Duration::from_millis(200);
 const SINGLE_WAIT: Duration = Duration::from_secs(4);
@@ -61,7 +61,7 @@ pub fn patiently<T, E>(attempt: impl Fn() -> Result<T, E>) -> Result<T, E> {
     let began = Instant::now();
     loop {
         match attempt() {
-            Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(ASK_INTERVAL),
+            Err(_) if began.elapsed() < TIMEOUT => std::thread::sleep(ASK_INTERVAL),
             result => return result,
         }
     }

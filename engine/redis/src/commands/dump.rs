@@ -47,6 +47,7 @@ pub(super) const ROWS: &[Row] = &[
     .secrets(&[("auth", 1), ("auth2", 2)])
     .work(migrate::NUMBER, Unknown, migrate::work),
     Row::new(REPLAY, -3, replay)
+        .for_tools()
         .flags("write denyoom admin noscript")
         .keys(Keys::ONE, "RW access update")
         .about(

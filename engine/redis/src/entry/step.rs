@@ -12,7 +12,7 @@ use crate::base::pack::{self, Pack, put_numbers};
 use crate::base::slot::SLOT_COUNT;
 
 /// The steps.
-pub const SPANNING: Feature = Feature { what: "a transaction over several groups", needs: Level(3) };
+pub const CROSS_GROUP: Feature = Feature { what: "a transaction over several groups", needs: Level(3) };
 
 /// Stands for the group of a request whose keys are in several.
 pub const ACROSS: GroupId = GroupId(u32::MAX);

@@ -26,7 +26,7 @@ pub enum Ending {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Calls {
     /// The calls that ran, by the power of two of microseconds that bounds their time.
-    within: [u64; 32],
+    pub(super) within: [u64; 32],
     pub(crate) total_us: u64,
     pub(crate) rejected: u64,
     pub(crate) failed: u64,
@@ -46,10 +46,15 @@ impl Calls {
     }
 }
 
+/// The place of a time in [`Calls::within`].
+pub(super) fn bucket_of(took_us: u64) -> usize {
+    took_us.min(1 << 31).next_power_of_two().ilog2() as usize
+}
+
 /// The calls and errors of a shard or of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallStatistics {
-    commands: foldhash::HashMap<&'static str, Calls>,
+    pub(super) commands: foldhash::HashMap<&'static str, Calls>,
     pub(crate) errors: BTreeMap<Vec<u8>, u64>,
     pub(crate) errors_total: u64,
 }
@@ -64,7 +69,7 @@ impl CallStatistics {
             Ending::Done => {}
         }
         calls.total_us = calls.total_us.saturating_add(count.saturating_mul(took_us));
-        calls.within[took_us.min(1 << 31).next_power_of_two().ilog2() as usize] += count;
+        calls.within[bucket_of(took_us)] += count;
     }
 
     /// Counts an error reply.
@@ -100,6 +105,10 @@ impl CallStatistics {
             calls.rejected += more.rejected;
             calls.failed += more.failed;
         }
+        self.add_errors(other);
+    }
+
+    pub(super) fn add_errors(&mut self, other: &CallStatistics) {
         other.errors.iter().for_each(|(code, more)| self.count_code(code, *more));
         self.errors_total += other.errors_total;
     }
@@ -122,8 +131,12 @@ impl CallStatistics {
         out
     }
 
-    /// Adds the counts of another node, as far as they can be read. `None`: that was not to their end.
-    pub fn add_encoded(&mut self, bytes: &[u8]) -> Option<()> {
+    /// Adds the errors of another node, and passes its calls to `add_calls`, as far as they can be read. `None`: that was not to their end.
+    pub fn add_encoded(
+        &mut self,
+        bytes: &[u8],
+        mut add_calls: impl FnMut(&'static str, u64, Ending),
+    ) -> Option<()> {
         let (pack, count) = (&mut Pack(bytes), |pack: &mut Pack<'_>| pack.number::<u32>().map(u64::from));
         self.errors_total += count(pack)?;
         for _ in 0..count(pack)? {
@@ -133,7 +146,7 @@ impl CallStatistics {
             let words: SmallVec<[&[u8]; 2]> = pack.next()?.splitn(2, |byte| *byte == b'|').collect();
             let name = Registry::named(&words)?.full_name;
             for ending in [Ending::Done, Ending::Rejected, Ending::Failed] {
-                self.count(name, count(pack)?, 0, ending);
+                add_calls(name, count(pack)?, ending);
             }
         }
         Some(())
@@ -158,7 +171,12 @@ mod tests {
         let bytes = counts.encode();
         for end in 0..=bytes.len() {
             let mut read = CallStatistics::default();
-            let is_whole = read.add_encoded(&bytes[..end]).is_some() && read == counts;
+            let mut errors = CallStatistics::default();
+            let is_read = errors
+                .add_encoded(&bytes[..end], |name, count, ending| read.count(name, count, 0, ending))
+                .is_some();
+            read.add(&errors);
+            let is_whole = is_read && read == counts;
             assert_eq!(is_whole, end == bytes.len());
         }
     }

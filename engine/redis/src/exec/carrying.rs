@@ -13,7 +13,7 @@ pub(crate) const MONITORED_BYTES_MAX: usize = 1 << 20;
 /// An answer that carries more than its reply.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Carrying<'a> {
-    /// The commands that its scripts have called, for [the node's counts](crate::activity::CallStatistics::add_encoded).
+    /// The commands that its scripts have called, for [the node's counts](crate::activity::CallCounter::add_encoded).
     pub calls: &'a [u8],
     /// The scripts' commands for MONITOR and CLIENT TRACKING: each as its database, and a pack of its words.
     pub monitored: &'a [u8],

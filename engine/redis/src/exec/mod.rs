@@ -6,6 +6,7 @@ pub(crate) mod borrowing;
 pub(crate) mod broadcast;
 pub(crate) mod calls;
 pub(crate) mod carrying;
+pub(crate) mod counters;
 pub(crate) mod deciding;
 pub mod notice;
 pub(crate) mod operation;

@@ -138,6 +138,16 @@ impl Row {
         self
     }
 
+    /// Marks a command that only the tools of operators send.
+    pub const fn for_tools(self) -> Row {
+        self.mark(Mark::ForTools)
+    }
+
+    /// Whether it is [for tools](Row::for_tools).
+    pub fn is_for_tools(&self) -> bool {
+        self.is(Mark::ForTools)
+    }
+
     /// Whether it carries out the queued commands of a transaction.
     #[inline]
     pub(crate) fn is_exec(&self) -> bool {

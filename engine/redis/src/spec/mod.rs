@@ -49,6 +49,8 @@ pub(crate) enum Mark {
     IgnoresMissingKeys,
     /// Its arguments behind the first may be longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
     TakesLongStrings,
+    /// Only the tools of operators send it.
+    ForTools,
 }
 
 /// What a user needs rights to, besides the command and its keys.
@@ -95,7 +97,7 @@ pub struct Spec {
     /// The feature level that it needs. Beyond that, any [call](crate::Call) needs [`CALLS`](crate::CALLS).
     pub level: Level,
     /// Its [`Mark`]s, as bits.
-    pub(crate) marks: u8,
+    pub(crate) marks: u16,
     pub(crate) cost: Cost,
     /// The number of a reading command that replaces it wherever that one accepts the arguments.
     pub(crate) reading_twin: Option<u16>,

@@ -107,7 +107,7 @@ impl Front for Clients {
     fn handle_question(&mut self, host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
         if let ReplyTo::Handle { .. } = reply_to {
             let is_known = question == MOMENT_QUESTION && self.view.spans_groups();
-            return is_known.then(|| self.spanning.take_moment(None, reply_to)).is_some();
+            return is_known.then(|| self.cross_group.take_moment(None, reply_to)).is_some();
         }
         let question = self.on_stamps(host, question);
         if question.is_empty() || self.on_counts(question) {
@@ -198,7 +198,7 @@ impl Front for Clients {
     fn handle_events(&mut self, host: &mut Host<'_>, group: GroupId, events: Events) {
         let notices: Vec<Notice> = *events.downcast().expect("only the key-value machine has events");
         if let Some(Notice::Calls(calls)) = notices.last() {
-            self.shared.call_statistics(self.shard).add(calls);
+            self.calls.add(calls);
         }
         for node in notices.iter().filter_map(called_node).filter(|node| *node != self.directory.node) {
             host.tell_commit(group, node);
@@ -208,7 +208,7 @@ impl Front for Clients {
                 // A retired group has had every commit, and answers no more.
                 let mut groups = groups.clone();
                 groups.retain(|other| !is_committed || !self.connections.table.is_retired(*other));
-                self.spanning.recover(group, *id, &groups, *is_committed);
+                self.cross_group.recover(group, *id, &groups, *is_committed);
             }
         }
         self.spread_notices(host, group, notices);
@@ -238,7 +238,7 @@ impl Front for Clients {
         if self.has_groups && (to.is_ordered || to.is_step()) {
             return self.on_ordered_answer(to, outcome, bytes);
         }
-        if outcome == Outcome::Outdated && self.take_back_unordered(to, &bytes) {
+        if outcome == Outcome::Outdated && self.retry_unordered(to, &bytes) {
             return;
         }
         self.on_answer(to, outcome, bytes);
@@ -260,7 +260,7 @@ impl Front for Clients {
         self.parsing.has_more()
             || self.messaging.has_more()
             || self.connections.has_output()
-            || self.spanning.has_more
+            || self.cross_group.has_more
     }
 
     fn serving_shards(&self) -> Option<&[u16]> {
@@ -285,12 +285,12 @@ impl Front for Clients {
 
     fn owes_answers(&self) -> bool {
         self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
-            || self.spanning.is_coordinating()
+            || self.cross_group.is_coordinating()
     }
 
     fn check(&self) {
         self.check_connections();
-        self.spanning.order.check();
+        self.cross_group.order.check();
     }
 
     fn bounds(&self) -> Vec<(&'static str, usize, usize)> {

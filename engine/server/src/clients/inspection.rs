@@ -2,7 +2,8 @@
 
 use super::Clients;
 use super::connection::limits::SHARD_REQUESTS_MAX;
-use super::connection::{Connection, UNANSWERED_REQUESTS_MAX, Usage};
+use super::connection::pace::UNANSWERED_REQUESTS_MAX;
+use super::connection::{Connection, Usage};
 
 impl Clients {
     /// The name, the size and the limit of each bounded queue.
@@ -31,10 +32,7 @@ impl Clients {
                 client.touched || client.is_scheduled || !client.can_parse(),
                 "a command that can run gets a turn"
             );
-            assert!(
-                client.gathering.iter().all(|(reply, _)| *reply < client.replies.next()),
-                "a gathered reply has its place"
-            );
+            client.replies.check();
         }
         assert_eq!(usage, self.usage, "the shard's usage is the sum of its connections'");
         assert_eq!(self.connections.iter().count() as u64, self.connections.count());
@@ -45,14 +43,13 @@ impl Clients {
         let clients = || self.connections.iter();
         Vec::from([
             ("replies to clients", clients().map(|client| client.replies.len()).sum()),
-            ("parts of replies to clients", clients().map(|client| client.gathering.len()).sum()),
             ("unread bytes of clients", clients().map(Connection::unread_bytes).sum()),
             (
                 "clients with speculative reads",
                 clients().filter(|client| client.speculative.is_open()).count(),
             ),
-            ("connections with requests in order", self.spanning.order.len()),
-            ("transactions", self.spanning.len()),
+            ("connections with requests in order", self.cross_group.order.len()),
+            ("transactions", self.cross_group.len()),
             ("transactions in groups", usize::from(self.connections.metrics().transaction_parts.get() > 0)),
             ("unread bytes counted", self.usage.unread_bytes),
             ("large requests counted", self.usage.request_bytes),

@@ -30,6 +30,7 @@ use std::sync::Arc;
 
 use net::resp::Limits;
 use raft::Time;
+use redis::activity::CallCounter;
 use redis::waiting::Home;
 use runtime::{Part, SocketId};
 
@@ -37,7 +38,7 @@ use connection::limits::{InputLimits, ReplyLimits};
 use connection::table::Connections;
 use connection::unauthenticated::Unauthenticated;
 use connection::{Suspension, Usage};
-use cross_group::Spanning;
+use cross_group::CrossGroup;
 use messaging::Messaging;
 use messaging::caches::Caches;
 use operators::monitors::Monitors;
@@ -80,9 +81,9 @@ struct Clients {
     /// The buffer in which one reply at a time is built.
     scratch: Vec<u8>,
     blocking: Blocking,
-    /// There are several groups, or have been. Before that `spanning` is never used.
+    /// There are several groups, or have been. Before that `cross_group` is never used.
     has_groups: bool,
-    spanning: Spanning,
+    cross_group: CrossGroup,
     sampler: cross_group::sampling::Sampler,
     relocation: connection::relocation::Relocation,
     caches: Caches,
@@ -91,6 +92,7 @@ struct Clients {
     monitors: Monitors,
     pause: Pause,
     rates: Rates,
+    calls: CallCounter,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
     clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
@@ -109,7 +111,7 @@ impl Clients {
         Clients {
             shard: settings.shard,
             has_groups: table.ranges.has_several() || table.version > 0,
-            spanning: Spanning::new(settings, table.ranges.clone(), &shared),
+            cross_group: CrossGroup::new(settings, table.ranges.clone(), &shared),
             directory: Arc::clone(&settings.directory),
             view,
             connections: Connections::new(settings, table, Arc::clone(&shared)),
@@ -136,6 +138,7 @@ impl Clients {
             monitors: Monitors::default(),
             pause: Pause::default(),
             rates: Rates::default(),
+            calls: CallCounter::of(shared.call_statistics(settings.shard)),
             store_requests: VecDeque::new(),
             shared,
             clients_asks: Vec::new(),
@@ -200,14 +203,14 @@ impl Clients {
             if client.suspended.is_some() {
                 self.blocking.pass_messages(client);
             }
-            if client.is_dismissed {
+            if client.is_dismissed() {
                 client.drop_withheld();
             }
             client.flush(now, actions);
             let usage = client.usage();
             self.usage.replace(std::mem::replace(&mut client.counted, usage), usage);
             if client.is_done() {
-                if client.lingers && !client.ended {
+                if client.lingers() && !client.has_ended() {
                     client.finish(now, actions);
                     // The client may keep its socket for a while, and is no subscriber any more.
                     let changes = client.session.end();
@@ -236,7 +239,7 @@ impl Clients {
         let socket = client.socket;
         let ended: Vec<_> = std::iter::from_fn(|| client.watches.next_ended(&client.replies)).collect();
         let repetitions = client.take_repetitions(self.reply_limits.firm_requests);
-        ended.into_iter().for_each(|watch| self.connections.give_back(socket, watch));
+        ended.into_iter().for_each(|watch| self.connections.end_watch(socket, watch));
         self.repeat(socket, repetitions);
     }
 
@@ -263,7 +266,7 @@ impl Clients {
             return self.close(index, actions);
         }
         let client = &mut self.connections[index];
-        client.ended = true;
+        client.on_ended();
         if let Some(number) = client.waiter() {
             self.blocking.advance(&mut self.connections, number);
         }
@@ -286,7 +289,7 @@ impl Clients {
         self.messaging.queue(client.carried.into_unsent().map(|messages| (messages, ReplyTo::Nobody)));
         let socket = client.socket;
         self.connections.close_stage(socket, client.suspended);
-        client.watches.into_all().for_each(|watch| self.connections.give_back(socket, watch));
+        client.watches.into_all().for_each(|watch| self.connections.end_watch(socket, watch));
     }
 
     /// Does the work that time makes due: blocking commands, migrations, the end of a pause, and the timeouts
@@ -311,7 +314,7 @@ impl Clients {
                 self.connections.touch(index);
             } else if let Some(why) = client.disconnect_reason(now) {
                 // An idle client of a pool notices a dismissal only at its next command.
-                if !client.is_dismissed {
+                if !client.is_dismissed() {
                     tracing::warn!(address = %client.session.address, "closing the connection of a client: {why}");
                 }
                 self.close(index, actions);

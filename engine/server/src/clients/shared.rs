@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::ScriptTexts;
-use redis::activity::{CallStatistics, Journal};
+use redis::activity::{CountedCalls, Journal};
 
 use super::messaging::relay::Heard;
 use crate::audience::Audience;
@@ -26,7 +26,7 @@ pub(super) struct Shared {
 #[derive(Default)]
 #[repr(align(128))]
 struct OfShard {
-    call_statistics: Mutex<CallStatistics>,
+    call_statistics: CountedCalls,
     client_ids: Mutex<BTreeSet<u64>>,
 }
 
@@ -60,8 +60,8 @@ impl Shared {
         lock(&self.script_texts)
     }
 
-    pub(super) fn call_statistics(&self, shard: u16) -> MutexGuard<'_, CallStatistics> {
-        lock(&self.shards[usize::from(shard)].call_statistics)
+    pub(super) fn call_statistics(&self, shard: u16) -> &CountedCalls {
+        &self.shards[usize::from(shard)].call_statistics
     }
 
     /// The part of the ids of the open connections that has this one, if it is open.

@@ -9,8 +9,8 @@ use redis::waiting::{Home, News, Waiter};
 use runtime::SocketId;
 
 use super::Clients;
-use super::connection::INITIAL_WINDOW;
 use super::connection::errors::{REFUSED, STOPPING, UNKNOWN};
+use super::connection::pace::INITIAL_WINDOW;
 use super::connection::replies::SLICE_BYTES;
 use super::shared::Shared;
 use node::base::address::Peer;

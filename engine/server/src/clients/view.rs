@@ -99,8 +99,8 @@ impl View {
         let settings = &self.setup.settings;
         let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
         self.is_out_of_memory = settings.dataset_bytes_max > 0
-            && self.directory.shards.dataset_bytes().max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max
-            && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire());
+            && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire())
+            && self.directory.shards.dataset_bytes().max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max;
         let epoch = self.directory.epoch();
         if epoch != self.seen_epoch {
             self.seen_epoch = epoch;
@@ -203,7 +203,7 @@ impl ClusterView for View {
     }
 
     fn spans_groups(&self) -> bool {
-        self.ranges.has_several() && self.is_proxy() && self.level() >= redis::spanning::SPANNING.needs
+        self.ranges.has_several() && self.is_proxy() && self.level() >= redis::cross_group::CROSS_GROUP.needs
     }
 
     fn leader(&self, group: GroupId) -> Option<Leader> {
@@ -271,7 +271,8 @@ impl ClusterView for View {
 
     fn call_statistics(&self) -> CallStatistics {
         let mut all = CallStatistics::default();
-        (0..self.directory.placement.shards).for_each(|shard| all.add(&self.shared.call_statistics(shard)));
+        (0..self.directory.placement.shards)
+            .for_each(|shard| all.add(&self.shared.call_statistics(shard).read()));
         all
     }
 

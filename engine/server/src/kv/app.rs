@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use raft::EntryId;
 use redis::codec::staged_id;
+use redis::cross_group::{Reach, Step, StepAction};
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
-use redis::spanning::{Reach, Step, StepAction};
 use redis::{Command, Limits};
 use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};

@@ -2,10 +2,10 @@
 
 use std::cell::{Cell, RefCell};
 
+use redis::cross_group::TransactionId;
 use redis::events::Class;
 use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
-use redis::spanning::TransactionId;
 use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage, Value};
 
 use super::counting::Weight;

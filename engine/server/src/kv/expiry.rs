@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-use redis::spanning::{Spared, lock_number};
+use redis::cross_group::{Spared, lock_number};
 use redis::{Command, Type, Value};
 
 use super::entry::{head, map_key};

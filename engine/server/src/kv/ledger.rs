@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use redis::cross_group::Spared;
+use redis::cross_group::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
+use redis::cross_group::{Change, Claim, Step, StepAction, TransactionId, put_parts};
 use redis::notice::{Event, Notice, Place};
 use redis::pack::{self, Pack, put_numbers};
-use redis::spanning::Spared;
-use redis::spanning::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
-use redis::spanning::{Change, Claim, Step, StepAction, TransactionId, put_parts};
 use redis::{Command, Keyspace, Parts};
 
 use super::machine::Kv;

@@ -1,8 +1,8 @@
 //! A group's answers to the steps that only read.
 
+use redis::cross_group::answers::{NEVER, YES};
+use redis::cross_group::{Grant, Lender, Need, Step, StepAction, lend};
 use redis::pack::Pack;
-use redis::spanning::answers::{NEVER, YES};
-use redis::spanning::{Grant, Lender, Need, Step, StepAction, lend};
 use redis::waiting::Queues;
 use smallvec::SmallVec;
 

@@ -44,7 +44,7 @@ pub struct Kv {
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
     /// The watches of the keys that have come ahead of their slots, with the id of their step and the shift of their deadlines.
-    pub(super) arriving_watches: RefCell<Option<(redis::spanning::TransactionId, Vec<u8>, i64)>>,
+    pub(super) arriving_watches: RefCell<Option<(redis::cross_group::TransactionId, Vec<u8>, i64)>>,
     /// The cleanup of the parts of deleted values, if any may be left.
     pub(super) sweep: Option<Sweep>,
     pub(super) eviction: Eviction,
@@ -63,7 +63,7 @@ pub struct Kv {
     /// The memory for flushed keys that it was made with.
     pub(super) saved_bytes_max: u64,
     /// The expired keys that the present entry leaves.
-    pub(super) spared: Option<redis::spanning::Spared>,
+    pub(super) spared: Option<redis::cross_group::Spared>,
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
     /// The running entry.
@@ -144,7 +144,7 @@ impl Kv {
         self.entry.index = index;
         let is_known = match Command::decode(entry) {
             Ok(command) => self.run(&command, &mut Vec::new()),
-            Err(_) => self.run_step(&redis::spanning::Step::decode(entry)?, &mut Vec::new()),
+            Err(_) => self.run_step(&redis::cross_group::Step::decode(entry)?, &mut Vec::new()),
         };
         is_known.then(|| std::mem::take(&mut self.notices))
     }

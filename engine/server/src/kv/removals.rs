@@ -1,8 +1,8 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
 use node::app::RoomFor;
+use redis::cross_group::{Claim, Step, StepAction};
 use redis::pack::Pack;
-use redis::spanning::{Claim, Step, StepAction};
 use redis::stages::StageAction;
 use redis::table::{Flag, by_number};
 use redis::waiting::WaiterAction;
@@ -83,8 +83,10 @@ mod tests {
     fn the_last_room_takes_flushall_and_the_time_but_no_deletion() {
         let commands = [Command::Flush, Command::Time { ms: 1 }, Command::GetDel { key: b"k" }];
         let bounded_fits = |command: &Command<'_>| {
-            let action =
-                StepAction::Bounded { spared: redis::spanning::Spared::After(1), command: &command.to_vec() };
+            let action = StepAction::Bounded {
+                spared: redis::cross_group::Spared::After(1),
+                command: &command.to_vec(),
+            };
             step_fits(RoomFor::Clearing, &Step::new(Default::default(), action))
         };
         assert!(

@@ -6,7 +6,7 @@ use node::app::HEAD_KEY;
 use node::backup::BackupError;
 use node::backup::source::{Source, SourceGroup, entries};
 use raft::{EntryKind, GroupId};
-use redis::spanning::{Step, StepAction, TransactionId, decode_groups};
+use redis::cross_group::{Step, StepAction, TransactionId, decode_groups};
 
 use super::each_entry;
 use crate::kv::ledger::{State, saved_ledger};

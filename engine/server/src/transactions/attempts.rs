@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::resp::reply;
+use redis::cross_group::{Borrowed, Claim, Need, Needs, Pass, Settled, copy_loan, script_time_ms};
 use redis::notice::Tuning;
-use redis::spanning::{Borrowed, Claim, Need, Needs, Pass, Settled, copy_loan, script_time_ms};
 use redis::{Command, Limits};
 
 use super::commit::{self, Verdict};

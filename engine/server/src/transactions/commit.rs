@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use raft::GroupId;
+use redis::cross_group::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
+use redis::cross_group::{Borrowed, Changes, Copied, Need, Needs, StepAction, Window, encode_groups};
 use redis::pack;
-use redis::spanning::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
-use redis::spanning::{Borrowed, Changes, Copied, Need, Needs, StepAction, Window, encode_groups};
 
 use super::link::{Answer, Link, MALFORMED, Trouble, trouble_of};
 use node::request::Outcome;

@@ -3,7 +3,7 @@
 use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
 use redis::Command;
-use redis::spanning::ACROSS;
+use redis::cross_group::ACROSS;
 use smallvec::SmallVec;
 
 use node::request::{Kind, Ticket};

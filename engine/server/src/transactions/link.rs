@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
+use redis::cross_group::answers::{NEVER, YES};
+use redis::cross_group::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId};
 use redis::pack::Pack;
-use redis::spanning::answers::{NEVER, YES};
-use redis::spanning::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId};
 use runtime::SocketId;
 
 use super::Coordinator;

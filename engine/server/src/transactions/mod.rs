@@ -32,8 +32,8 @@ use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::activity::CallStatistics;
 use redis::channels::{Rank, Receivers};
+use redis::cross_group::{Grant, Step, StepAction, TransactionId};
 use redis::notice::Tuning;
-use redis::spanning::{Grant, Step, StepAction, TransactionId};
 use redis::{Decider, Ranges};
 
 pub(crate) use item::{Company, Item};

@@ -9,7 +9,7 @@ use net::ranges::RangeVersion;
 use net::resp::reply;
 use raft::{GroupId, Index, Time};
 use redis::FilesAsk;
-use redis::spanning::Needs;
+use redis::cross_group::Needs;
 
 use super::Output;
 use super::link::{Link, MALFORMED, Trouble};

@@ -9,9 +9,9 @@ use net::ranges::{RangeVersion, without};
 use node::members::{Command, MoveOrder, Table, TableChange};
 use node::request::Kind;
 use raft::{GroupId, Time};
+use redis::cross_group::answers::YES;
+use redis::cross_group::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
 use redis::pack;
-use redis::spanning::answers::YES;
-use redis::spanning::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
 
 use super::Output;
 use super::commit::{self, Verdict};

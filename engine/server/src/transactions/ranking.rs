@@ -4,7 +4,7 @@
 use net::ranges::RangeVersion;
 use redis::Carrying;
 use redis::channels::Rank;
-use redis::spanning::answers::YES;
+use redis::cross_group::answers::YES;
 
 use super::link::{Link, Trouble};
 use crate::kv::moving::steps::{FINER_STEPS, Move};

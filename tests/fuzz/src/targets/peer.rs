@@ -107,7 +107,7 @@ pub fn entries(data: &[u8]) {
     if repaired && let Ok(first) = raft::decode_entry(&bytes, Check::Shape) {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&first.bytes[4..raft::ENTRY_HEADER_BYTES]);
-        let length = raft::annexed_bytes(first.command.len(), first.annex.len());
+        let length = raft::bytes_with_metadata(first.command.len(), first.metadata.len());
         hasher.update(&first.bytes[raft::ENTRY_HEADER_BYTES..][..length]);
         let sum = hasher.finalize();
         bytes[..4].copy_from_slice(&sum.to_le_bytes());
@@ -115,11 +115,13 @@ pub fn entries(data: &[u8]) {
     let mut taken = 0;
     for entry in entries_of(&bytes, Check::Checksum) {
         let Ok(entry) = entry else { break };
-        let raft::Entry { group, incarnation, id, kind, command, annex, .. } = entry;
-        let (spec, length) =
-            (EntrySpec { group, incarnation, id, kind }, raft::annexed_bytes(command.len(), annex.len()));
+        let raft::Entry { group, incarnation, id, kind, command, metadata, .. } = entry;
+        let (spec, length) = (
+            EntrySpec { group, incarnation, id, kind },
+            raft::bytes_with_metadata(command.len(), metadata.len()),
+        );
         let mut again = vec![0; entry_bytes(length)];
-        raft::encode_annexed(&mut again, spec, (command.len(), annex), |place| {
+        raft::encode_with_metadata(&mut again, spec, (command.len(), metadata), |place| {
             place.copy_from_slice(command)
         });
         raft::sum_entry(&mut again, length);

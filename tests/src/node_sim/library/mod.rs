@@ -35,7 +35,10 @@ struct Programs {
 
 impl Programs {
     fn begin(random: &mut fastrand::Rng, trace: Trace, program: Program) -> Programs {
-        let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.program = Some(program));
+        Programs::of(Script::begin(random.fork(), trace, 3, |profile| profile.program = Some(program)))
+    }
+
+    fn of(mut script: Script) -> Programs {
         script
             .wait("the newest level", |script| (0..NODES).all(|at| script.level(at) == Some(Level::NEWEST)));
         let mut programs = Programs { script, tasks: Default::default() };

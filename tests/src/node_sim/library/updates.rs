@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{NODES, Program, Programs, program};
 use crate::core_sim::trace::Trace;
 use crate::node_sim::operator::Errand;
+use crate::node_sim::profile::Placement;
+use crate::node_sim::script::Script;
 
 const BALANCE: Table<u8, u64> = Table::new("balance");
 const RAISE: &str = "RINGRAFT UPGRADE machine";
@@ -169,6 +171,25 @@ pub fn an_old_program_joins(mut random: Rng, trace: Trace) {
     programs.script.lead(2);
     programs.add(2, 2, &mut balance);
     programs.end();
+}
+
+/// It says so too if it gets no replica.
+pub fn an_old_program_joins_as_a_guest(mut random: Rng, trace: Trace) {
+    let mut programs = Programs::of(Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.program, profile.spares) = (Some(FIRST), 1);
+        profile.placement =
+            Some(Placement { replicas: 3, zones: 0, replace_after_us: 600_000_000, is_restless: false });
+    }));
+    programs.add(0, 1, &mut 0);
+    programs.raise();
+    programs.script.world.order([
+        Errand::ReplaceDisk(3),
+        Errand::Start(3),
+        Errand::Add { node: 4, machine: 3 },
+    ]);
+    let reason = programs.find("the group to stop", |programs| programs.status(3)?.stopped);
+    let is_guest = programs.script.world.machines[3].raft(super::GROUP).is_none();
+    programs.script.claim(is_guest && reason.contains("this node runs version 1: update it"), &reason);
 }
 
 /// A replica that writes something else names that entry, and no other replica does.

@@ -151,16 +151,16 @@ pub(crate) struct Call {
     /// What is left of its deadline, in microseconds.
     pub(crate) time_left_us: u32,
     pub(crate) bytes: u32,
-    pub(crate) trace: Trace,
+    pub(crate) routing: Routing,
     /// Its [`net::ranges::RangeVersion`].
     pub(crate) version: u16,
     pub(crate) kind: CallKind,
 }
 
-/// What a forwarded request says of its origin. It is *traced* if it names a term.
+/// What a forwarded request says of its origin. It is *identified* if it names a term.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trace {
-    /// The lower 31 bits of the term in which it may be led. In a term that has 0 there, no request is traced.
+pub struct Routing {
+    /// The lower 31 bits of the term in which it may be led. In a term that has 0 there, no request is identified.
     pub(crate) term_tag: u32,
     /// How far its number is beyond that of the oldest request to its group whose answer its origin awaits. It is 0 without one.
     pub(crate) awaited: u16,
@@ -195,7 +195,7 @@ pub enum Lane {
     Step,
 }
 
-/// The part that the origin of a traced request has in its group.
+/// The part that the origin of an identified request has in its group.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Forwarder {
     #[default]

@@ -8,7 +8,7 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Archived, Deserialize, Serialize, rancor};
 
 use super::{
-    Beat, Body, Call, CallKind, Forwarder, IN_MEMORY, Lane, Note, Reply, Topic, Trace, entries_bytes, read,
+    Beat, Body, Call, CallKind, Forwarder, IN_MEMORY, Lane, Note, Reply, Routing, Topic, entries_bytes, read,
 };
 
 /// The most that a question grows by its prefix.
@@ -82,8 +82,8 @@ const _: () = assert!(size_of::<Archived<Beat>>() == 16, "older frames share thi
 pub(crate) fn write(body: &Body, out: Vec<u8>, requests: &mut Vec<u8>) -> Vec<u8> {
     let (mut calls, mut written, mut at) =
         (Vec::with_capacity(body.calls.len()), Vec::with_capacity(requests.len()), 0);
-    for &Call { sequence, group, time_left_us, bytes, trace, version, kind } in &body.calls {
-        let (term_tag, awaited, lane) = numbers_of(trace);
+    for &Call { sequence, group, time_left_us, bytes, routing, version, kind } in &body.calls {
+        let (term_tag, awaited, lane) = numbers_of(routing);
         let start = written.len();
         let (kind, sequence) = match kind {
             CallKind::Write => (WRITE, sequence),
@@ -184,8 +184,8 @@ impl<'f> Translated<'f> {
     }
 }
 
-/// A trace as the fields `term_tag`, `awaited` and `lane`.
-fn numbers_of(Trace { term_tag, awaited, lane, forwarder, .. }: Trace) -> (u32, u16, u16) {
+/// A routing as the fields `term_tag`, `awaited` and `lane`.
+fn numbers_of(Routing { term_tag, awaited, lane, forwarder, .. }: Routing) -> (u32, u16, u16) {
     let lane = match lane {
         Lane::Node => 0,
         Lane::Connection(name) => name,
@@ -218,8 +218,8 @@ impl OlderCall {
             _ => Lane::Connection(lane),
         };
         let forwarder = if term_tag & GUEST == 0 { Forwarder::Replica } else { Forwarder::Guest };
-        let trace = Trace { term_tag: term_tag & !GUEST, awaited, lane, forwarder, ..Trace::default() };
-        Some((Call { sequence, group, time_left_us, bytes, trace, version, kind }, request))
+        let routing = Routing { term_tag: term_tag & !GUEST, awaited, lane, forwarder, ..Routing::default() };
+        Some((Call { sequence, group, time_left_us, bytes, routing, version, kind }, request))
     }
 }
 
@@ -249,11 +249,11 @@ mod tests {
                     sequence: number.into(),
                     kind,
                     bytes: length,
-                    trace: Trace {
+                    routing: Routing {
                         term_tag: 9,
                         lane: Lane::Ordered(4),
                         forwarder: Forwarder::Guest,
-                        ..Trace::default()
+                        ..Routing::default()
                     },
                     version: 5,
                     ..Call::default()

@@ -29,7 +29,7 @@ use request::{Request, Waiting};
 const REQUESTS_MAX: usize = 16;
 
 /// The timeout for receiving a request, and for sending its answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -186,7 +186,7 @@ fn send(mut stream: TcpStream, answer: &Answer, only_head: bool) -> io::Result<(
         OTHER_METHOD => "Allow: GET, HEAD\r\n",
         _ => "",
     };
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\
          X-Content-Type-Options: nosniff\r\n{demand}Connection: close\r\n\r\n",

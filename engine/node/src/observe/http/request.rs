@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// The most connections with an incomplete request. A new one replaces the oldest, so idle ones cannot block a probe.
 const WAITING_MAX: usize = 64;
@@ -129,7 +129,7 @@ impl Waiting {
         if self.0.len() == WAITING_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Connection { stream, bytes: Vec::new(), deadline: now + PATIENCE });
+        self.0.push_back(Connection { stream, bytes: Vec::new(), deadline: now + TIMEOUT });
         Ok(())
     }
 

@@ -38,9 +38,9 @@ impl Balancing {
         {
             return Vec::new();
         }
-        let (patience, elapsed) = (settings.options.balance_after, now.saturating_sub(self.last));
+        let (hold_time, elapsed) = (settings.options.balance_after, now.saturating_sub(self.last));
         // Reviews come late by varying times, and none is to be left out for that.
-        (self.last, self.next) = (now, now + interval(patience) * 19 / 20);
+        (self.last, self.next) = (now, now + interval(hold_time) * 19 / 20);
         // Only groups of Redis's keys split.
         let is_measured = is_wanted
             && (directory.is_measured.load(Ordering::Relaxed)
@@ -65,7 +65,7 @@ impl Balancing {
             table: &directory.table(),
             founded: directory.placement.founded(),
             sizes: &|group| directory.groups.bytes(group),
-            patience,
+            hold_time,
             reclaim_after: settings.options.reclaim_after,
             group_bytes_max: settings.options.group_mib.bytes(),
         };

@@ -1,5 +1,6 @@
 //! Compares this node's machine with the [cluster's](crate::members). On a node with another one the data groups stop.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use machine::run::Versions;
@@ -14,6 +15,8 @@ use crate::shard::turn::Turn;
 #[derive(Default)]
 pub(super) struct Comparison {
     objection: Option<String>,
+    /// The groups without a replica for which it is published.
+    reported: BTreeSet<GroupId>,
 }
 
 impl Comparison {
@@ -40,7 +43,7 @@ impl Comparison {
                 tracing::warn!(%error, "the next start may not know the machine's version in force");
             }
         }
-        self.enforce(groups);
+        self.enforce(turn, groups);
         if facts.has_versions {
             facts.is_compared.store(true, Ordering::SeqCst);
             groups.numbers().for_each(|number| groups.mark_dirty(number));
@@ -48,11 +51,15 @@ impl Comparison {
     }
 
     /// Stops the data groups of a node with another machine. It is repeated, as a snapshot lets a stopped replica go on.
-    pub(super) fn enforce(&self, groups: &mut Groups) {
+    pub(super) fn enforce(&mut self, turn: &Turn, groups: &mut Groups) {
         let Some(reason) = self.objection.as_ref().filter(|_| !runtime::mutant!("machine.not_compared"))
         else {
             return;
         };
+        for group in groups.absent().filter(|group| self.reported.insert(*group)) {
+            tracing::error!(%group, %reason, "this node cannot serve the group");
+            turn.directory.groups.publish_stop(group, Some(reason.clone()));
+        }
         for number in groups.numbers() {
             if groups[number].group != GroupId(0) && !groups[number].has_stopped() {
                 groups[number].machine.set_stopped(None, reason);

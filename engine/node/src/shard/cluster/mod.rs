@@ -333,7 +333,7 @@ impl ClusterDriver {
                 Intake { turn, log, peers, groups }.propose_to_members(&command);
             }
         }
-        self.machines.enforce(groups);
+        self.machines.enforce(turn, groups);
         self.bootstrap.resolve_names(turn);
         self.missing.review(turn, self.bootstrap.former.as_ref());
     }

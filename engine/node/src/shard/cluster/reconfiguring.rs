@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raft::{Change, ChangeError, EntryId, FollowerStatus, GroupId, NodeId, Time};
+use raft::{Change, ChangeError, EntryId, FollowerStatus, GroupId, NodeId};
 use runtime::Disk;
 
 use crate::members::{
@@ -103,18 +103,17 @@ fn change<D: Disk>(
 
 /// Tells group 0 of a configuration that needs no change. False: the table has it.
 fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) -> bool {
-    let (Replica { group, raft, reports_at, .. }, now) = (&mut intake.groups[number], intake.turn.now);
-    let (group, voters) = (*group, raft.config().voters);
+    let (replica, now) = (&mut intake.groups[number], intake.turn.now);
+    let (group, raft, voters) = (replica.group, &replica.raft, replica.raft.config().voters);
     // A learner that has come and gone since the last report keeps its replica until the next.
     let has_changed =
         group != GroupId(0) && holders.as_of != EntryId::ZERO && raft.config_index() > holders.as_of.index;
     if voters == holders.voters && !holders.is_withdrawn && !has_changed {
-        *reports_at = Time(0);
+        replica.as_leader().end_reports();
         return false;
     }
-    if now >= *reports_at && raft.term_at(raft.committed()) == Some(raft.term()) {
-        *reports_at = now + REPEAT_AFTER;
-        let as_of = EntryId::new(raft.term(), raft.committed());
+    let as_of = EntryId::new(raft.term(), raft.committed());
+    if raft.term_at(as_of.index) == Some(as_of.term) && replica.as_leader().may_report(now, REPEAT_AFTER) {
         let change = PlacingChange::Report { group, voters, as_of, knows_withdrawal: holders.is_withdrawn };
         intake.propose_to_members(&Command::Placing { founded: 0, change });
     }

@@ -25,21 +25,22 @@ impl Groups {
         let replica = &mut self.replicas[load.replica];
         let is_to_apply = matches!(load.purpose, Purpose::Apply { .. });
         match (load.purpose, entries) {
-            (Purpose::Apply { .. }, Ok(buffers)) => {
-                replica.is_loading = false;
-                replica.loaded.extend(buffers);
-            }
+            (Purpose::Apply { .. }, Ok(buffers)) => replica.end_loading(buffers),
             (Purpose::Send { link, .. }, Ok(buffers)) => peers.queue_loaded(link, load.replica, buffers),
             // The entries before the damage are sound.
             (_, Err(ReadError::Damaged { index, .. })) if index > load.first => {
                 log.load(Load { last: index.previous(), ..load })
             }
             (_, Err(error @ ReadError::Damaged { index, .. })) => {
-                replica.is_loading &= !is_to_apply;
+                if is_to_apply {
+                    replica.end_loading([]);
+                }
                 self.heal(turn, log, Damage { group: load.group, index, error });
             }
             (purpose, Err(error)) => {
-                replica.is_loading &= !is_to_apply;
+                if is_to_apply {
+                    replica.end_loading([]);
+                }
                 tracing::warn!(group = %replica.group, ?purpose, %error, "cannot read entries back");
             }
         }
@@ -53,7 +54,7 @@ impl Groups {
         Damage { group, index, error }: Damage,
     ) {
         runtime::mutant!("heal.damage_ignored" => return);
-        let Some(number) = self.held_number_of(group) else { return };
+        let Some(number) = self.number_of(group) else { return };
         let replica = &mut self.replicas[number];
         log.damaged(replica.group, index);
         let raft = &mut replica.raft;
@@ -61,11 +62,10 @@ impl Groups {
             return; // the entry is not needed
         }
         if index <= raft.applied_index() {
-            if replica.damaged_to < index {
+            if replica.note_damage(index) {
                 runtime::mark!("heal.by_snapshot");
                 tracing::error!(%group, %index, %error, "damaged; a snapshot takes the place of the log up to there");
             }
-            replica.damaged_to = replica.damaged_to.max(index);
             self.outputs.push_back(Output::NeedsCheckpoint(number));
         } else if raft.is_alone() {
             let (shard, reason) = (self.shard, error.to_string());

@@ -1,17 +1,15 @@
 //! Follows the [placing](crate::members::Placing): which groups this shard holds, and what it tells and hears as a holder and as a guest.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{EntryId, GroupId, HardState, Index, NodeId, Standing, Term, Time};
-use raftlog::RecoveredGroup;
 use runtime::Disk;
 
 use super::replica::Holding;
-use super::replica::feed::Feed;
 use super::router::Gate;
 use super::{Groups, Output};
-use crate::app::Dataset;
 use crate::members::Holders;
 use crate::request::bulletin::Bulletin;
 use crate::request::feed::{Poll, Portion};
@@ -24,37 +22,26 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LIMITED_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Groups {
-    /// Has a replica take the part that the table gives this node.
-    pub(super) fn follow_holders(&mut self, turn: &Turn, number: usize) {
-        let (replica, me) = (&self.replicas[number], turn.node());
-        let Some(holders) = self.table.placing.of(replica.group).filter(|_| replica.group != GroupId(0))
-        else {
-            return;
-        };
-        let is_untouched = replica.raft.term() == Term(0);
-        let is_held = if holders.has(me) {
-            replica.holding.is_held() || !self.follows_retired(number)
-        } else {
-            replica.holding.is_held() && !is_untouched
-        };
-        let holding = match is_held {
-            false => Holding::Absent,
-            true if holders.keeps(me) => Holding::Lasting,
-            true => Holding::Transient,
-        };
-        let replica = &mut self.replicas[number];
-        replica.receiver = holders.order.and_then(|order| order.to);
-        if std::mem::replace(&mut replica.holding, holding) == holding {
-            return;
+    /// Starts, keeps or gives up a group's replica, as the table says.
+    pub(super) fn follow_holders(&mut self, turn: &mut Turn, group: GroupId) {
+        let (table, me) = (Arc::clone(&self.table), turn.node());
+        let Some(holders) = table.placing.of(group).filter(|_| group != GroupId(0)) else { return };
+        if holders.has(me) {
+            self.gain_replica(turn, group);
         }
-        // The entry of a paused task is in no feed.
-        let after = if replica.is_busy() {
-            EntryId::new(replica.raft.term(), replica.raft.applied_index().next())
-        } else {
-            replica.applied()
-        };
-        replica.feed = is_held.then(|| replica.feed.take().unwrap_or_else(|| Box::new(Feed::new(after))));
-        self.mark_dirty(number);
+        let Some(number) = self.number_of(group) else { return };
+        let replica = &mut self.replicas[number];
+        let holding = if holders.keeps(me) { Holding::Lasting } else { Holding::Transient };
+        // A replica that recovers from a rollback first makes its standing durable.
+        let is_settled =
+            || replica.raft.standing() != Standing::Recovering || !replica.is_dirty && !replica.has_writes();
+        if !holders.has(me) && replica.raft.term() == Term(0) && is_settled() {
+            let untouched = HardState { standing: replica.raft.standing(), ..HardState::default() };
+            self.retire(turn, number);
+            self.set_absent(turn, group, untouched);
+        } else if replica.set_holding(holding, holders.order.and_then(|order| order.to)) {
+            self.mark_dirty(number);
+        }
     }
 
     /// The nodes whose replicas may rest on this shard's, or the other way round. `None`: all nodes.
@@ -63,8 +50,7 @@ impl Groups {
         let facts = placing.is_placed().then(|| turn.directory.groups.get(GroupId(0)))??;
         // Every node has a copy of group 0, and rests on its leader.
         let leader = facts.leader.filter(|leader| *leader != me || turn.shard != 0)?;
-        let groups =
-            self.numbers().map(|number| self.replicas[number].group).filter(|group| *group != GroupId(0));
+        let groups = self.hosted.iter().map(|(group, _)| group).filter(|group| *group != GroupId(0));
         let shared = groups.filter_map(|group| placing.of(group)).filter(|holders| holders.has(me));
         let nodes = shared.flat_map(|holders| {
             holders.voters.iter().copied().chain(holders.order.and_then(|order| order.to))
@@ -79,24 +65,34 @@ impl Groups {
         log: &mut ShardLog<D>,
         peers: &mut Peers,
     ) {
-        let table = std::sync::Arc::clone(&self.table);
-        for number in self.numbers().filter(|_| table.placing.is_placed()) {
-            self.follow_holders(turn, number);
-            let replica = &mut self.replicas[number];
-            replica.router.review_leader(turn);
-            replica.poll(turn, peers);
-            replica.serve_guests(turn.now, peers, true);
-            if let Some(holders) = table
-                .placing
-                .of(replica.group)
-                .filter(|_| replica.holding.is_placed() && replica.holding.is_held())
+        if !self.table.placing.is_placed() {
+            return;
+        }
+        let table = Arc::clone(&self.table);
+        for group in self.hosted.ids() {
+            self.follow_holders(turn, group);
+            self.hosted[group].router.review_leader(turn);
+            self.poll(turn, peers, group);
+            if let Some(number) =
+                self.number_of(group).filter(|number| self.replicas[*number].holding().is_placed())
             {
-                self.drop_if_moved(turn, log, number, holders);
+                self.replicas[number].serve_guests(turn.now, peers, true);
+                table
+                    .placing
+                    .of(group)
+                    .into_iter()
+                    .for_each(|holders| self.drop_if_moved(turn, log, number, holders));
             }
         }
     }
 
-    /// Puts an empty replica in the place of one that no configuration names any more. It keeps term and vote, and will recover.
+    /// Has a guest poll its leader.
+    pub(super) fn poll(&mut self, turn: &Turn, peers: &mut Peers, group: GroupId) {
+        let (replica, router) = self.parts(group);
+        router.poll(turn, peers, replica.is_some_and(|replica| replica.holding().stays()));
+    }
+
+    /// Drops a replica that no configuration names any more. The group keeps its term and vote, and a later replica will recover.
     fn drop_if_moved<D: Disk>(
         &mut self,
         turn: &mut Turn,
@@ -118,32 +114,23 @@ impl Groups {
             return self.mark_dirty(number);
         }
         self.persist(log, number);
-        let old = &mut self.replicas[number];
-        if old.has_writes() || old.is_busy() || old.router.guest().is_none() {
+        let (old, router) = self.with_router(number);
+        if old.has_writes() || old.is_busy() || router.guest().is_none() {
             return;
         }
         runtime::mark!("placing.dropped");
         tracing::info!(group = %old.group, "has moved to other nodes");
-        old.router.lose_track(&mut turn.answers);
-        old.router.set_gate(Gate::Open);
-        let (group, router, share) =
-            (old.group, std::mem::take(&mut old.router), std::mem::take(&mut old.share));
+        router.lose_track(&mut turn.answers);
+        router.set_gate(Gate::Open);
+        let group = old.group;
         let standing =
             if old.raft.standing() == Standing::Faulted { Standing::Faulted } else { Standing::Recovering };
         let mut hard_state =
             HardState { term: old.raft.term(), vote: old.raft.vote(), commit: Index::ZERO, standing };
         runtime::mutant!("placing.vote_forgotten" => hard_state = HardState::default());
         runtime::mutant!("placing.returning_votes" => hard_state.standing = HardState::default().standing);
-        (old.dataset, old.feed) = (Dataset::default(), None);
         self.retire(turn, number);
-        self.recovered.push((
-            RecoveredGroup { group, hard_state, ..RecoveredGroup::default() },
-            self.new_machine(group),
-        ));
-        let number = self.start_replica(turn, group, false);
-        let empty = &mut self.replicas[number];
-        (empty.router, empty.share) = (router, share);
-        self.list_live();
+        self.set_absent(turn, group, hard_state);
     }
 
     /// After a replica of a placed group has applied: serves its guests, and begins or ends this node's time as one. True: the node's
@@ -151,24 +138,24 @@ impl Groups {
     pub(super) fn follow_guests(&mut self, turn: &Turn, peers: &mut Peers, number: usize) -> bool {
         let replica = &mut self.replicas[number];
         replica.serve_guests(turn.now, peers, false);
-        let (was_guest, leads) = (replica.router.guest().is_some(), replica.raft.is_leader());
+        let (group, leads) = (replica.group, replica.raft.is_leader());
+        let router = &mut self.hosted[group].router;
+        let was_guest = router.guest().is_some();
         // A leader is announced once it can serve, and can answer inquiries.
-        if leads
-            && replica.announced < replica.applied().term
-            && replica.applied().term == replica.raft.term()
-        {
-            replica.announced = replica.raft.term();
+        if leads && replica.applied().term == replica.raft.term() && replica.as_leader().announce() {
             self.posting.due.push(number);
         }
-        match (was_guest, replica.holding.stays() || leads) {
+        match (was_guest, replica.holding().stays() || leads) {
             _ if replica.is_busy() => {}
-            (false, false) => replica.become_guest(turn),
+            (false, false) => router.become_guest(turn, group, replica.raft.leader(), replica.bulletin(turn)),
             (true, true) => {
-                self.outputs.extend(replica.end_as_guest(turn).map(|fed| Output::Fed(replica.group, fed)))
+                let fed =
+                    router.end_as_guest(turn, replica.raft.applied_index(), |poll| replica.own_portion(poll));
+                self.outputs.extend(fed.map(|fed| Output::Fed(group, fed)));
             }
             _ => {}
         }
-        replica.poll(turn, peers);
+        self.poll(turn, peers, group);
         was_guest
     }
 
@@ -193,19 +180,15 @@ impl Groups {
         let leaders = due
             .into_iter()
             .map(|number| &self.replicas[number])
-            .filter(|replica| replica.holding.is_placed() && replica.raft.is_leader());
+            .filter(|replica| replica.holding().is_placed() && replica.raft.is_leader());
         peers.post(turn.now, &Vec::from_iter(leaders.map(|replica| (replica.group, replica.bulletin(turn)))));
     }
 
     /// Repeats the bulletins and the polls that a link may have lost.
     pub(in crate::shard) fn greet_guests(&mut self, peers: &Peers, link: usize) {
         self.posting.all_at = Time(0);
-        for replica in self
-            .replicas
-            .iter_mut()
-            .filter(|replica| replica.router.guest().is_some() && peers.carries(link, replica.group))
-        {
-            replica.router.forget_poll(peers.peer(link).node);
+        for group in self.hosted.ids().into_iter().filter(|group| peers.carries(link, *group)) {
+            self.hosted[group].router.forget_poll(peers.peer(link).node);
         }
     }
 
@@ -216,29 +199,26 @@ impl Groups {
         leader: NodeId,
         (group, bulletin): (GroupId, Bulletin),
     ) {
-        if let Some(number) =
-            self.number_of(group).filter(|number| self.replicas[*number].router.guest().is_some())
-        {
-            self.replicas[number].router.hear(turn, leader, bulletin);
-            self.replicas[number].poll(turn, peers);
-            self.mark_dirty(number);
+        if let Some(hosted) = self.hosted.get_mut(group).filter(|hosted| hosted.router.guest().is_some()) {
+            hosted.router.hear(turn, leader, bulletin);
+            self.poll(turn, peers, group);
+            self.mark_group(group);
         }
     }
 
     /// Takes the poll of a guest. Without a feed it is dropped, and the guest repeats it.
     pub(in crate::shard) fn hear_poll(&mut self, now: Time, guest: NodeId, poll: Poll) {
         if let Some(number) = self.number_of(poll.group) {
-            self.replicas[number].feed.iter_mut().for_each(|feed| feed.add_poll(now, guest, poll));
+            self.replicas[number].add_poll(now, guest, poll);
             self.mark_dirty(number);
         }
     }
 
     pub(in crate::shard) fn hear_portion(&mut self, turn: &Turn, peers: &mut Peers, portion: Portion) {
-        if let Some(number) = self.number_of(portion.poll.group) {
-            let replica = &mut self.replicas[number];
-            self.outputs
-                .extend(replica.router.take_events(turn, portion).map(|fed| Output::Fed(replica.group, fed)));
-            replica.poll(turn, peers);
+        let group = portion.poll.group;
+        if let Some(hosted) = self.hosted.get_mut(group) {
+            self.outputs.extend(hosted.router.take_events(turn, portion).map(|fed| Output::Fed(group, fed)));
+            self.poll(turn, peers, group);
         }
     }
 }

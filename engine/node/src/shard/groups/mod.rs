@@ -1,4 +1,4 @@
-//! The groups of a shard. [`Groups`] is the table of its replicas, and steps their Raft cores. Three workers borrow it:
+//! The groups of a shard. Each has a router, and perhaps a replica. [`Groups`] has them, and steps the Raft cores. Three workers borrow it:
 //!
 //! | worker | does |
 //! |---|---|
@@ -11,6 +11,7 @@
 
 pub(super) mod applier;
 mod backlog;
+mod group;
 mod healing;
 mod holding;
 #[cfg(feature = "simulation")]
@@ -29,7 +30,7 @@ mod tests;
 mod timers;
 mod transferring;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -49,16 +50,16 @@ use crate::base::placement::Placement;
 use crate::base::wire::Share;
 use crate::directory::dataset::DatasetSum;
 use crate::members::{Founders, Members, Table};
-use crate::request::Outcome;
 use crate::request::handover::Handover;
+use crate::request::{Outcome, Retry};
 use backlog::Backlog;
-
+use group::Hosted;
 use intake::buckets::Buckets;
 use placer::demand::Demand;
 use placer::preferences::Preferences;
 pub(crate) use replica::Replica;
 pub(crate) use replica::machine::{FlushEnd, Machine, Machines};
-use router::Router;
+use router::{Cause, Router};
 use timers::Timers;
 
 /// A replica's request to the store, or its output for the front.
@@ -105,17 +106,22 @@ pub(crate) struct Groups {
     founders: Option<Founders>,
     /// The recovered groups whose replicas have not started.
     recovered: Vec<(RecoveredGroup, Machine)>,
-    /// The requests for replicas that have not started.
+    /// The requests for groups that have not started.
     unstarted: Router,
     /// A retired replica keeps its number until it is destroyed.
     replicas: Vec<Replica>,
-    /// The numbers of the replicas that are not retired, ascending; and each of them by the id of its group.
+    /// The numbers of the replicas that are not retired, ascending.
     live: Rc<[usize]>,
-    by_group: Vec<Option<u32>>,
+    hosted: Hosted,
+    /// The hosted groups without a replica, and those of them with work in this turn.
+    absent: BTreeSet<GroupId>,
+    dirty_absent: BTreeSet<GroupId>,
+    /// The members whose skipped entries the replicas know.
+    members: Option<Arc<Members>>,
     /// The retired replicas, each with the time from which it may be destroyed; and the numbers of destroyed ones.
     retired: VecDeque<(Time, usize)>,
     vacant: Vec<usize>,
-    /// A group has left the table, and its replica is not retired yet.
+    /// A group has left the table, and is not retired yet.
     has_retiring: bool,
 
     /// Replicas with work in this turn.
@@ -132,6 +138,8 @@ pub(crate) struct Groups {
     busy: VecDeque<usize>,
     /// Replicas that were busy since the last heartbeat.
     worked: Vec<usize>,
+    /// Leaders that a committed configuration has removed.
+    resigning: Vec<usize>,
     timers: Timers,
 
     posting: Posting,
@@ -149,6 +157,8 @@ pub(crate) struct Groups {
     faults: u64,
     /// The replicas recover from a [rollback].
     is_rolled_back: bool,
+    /// The last batch that marks groups without a replica as recovering.
+    doubts_in: Option<BatchSeq>,
     /// The requests that its leaders have taken.
     pub(super) led: u64,
     /// A request is held because the log or a link had no room.
@@ -181,7 +191,10 @@ impl Groups {
             founders: None,
             recovered,
             live: Rc::default(),
-            by_group: Vec::new(),
+            hosted: Hosted::default(),
+            absent: BTreeSet::new(),
+            dirty_absent: BTreeSet::new(),
+            members: None,
             retired: VecDeque::new(),
             vacant: Vec::new(),
             has_retiring: false,
@@ -194,6 +207,7 @@ impl Groups {
             leased: Vec::new(),
             busy: VecDeque::new(),
             worked: Vec::new(),
+            resigning: Vec::new(),
             timers: Timers::default(),
             posting: Posting::default(),
             preferences: Preferences::default(),
@@ -205,6 +219,7 @@ impl Groups {
             shares_due: Time(0),
             dataset: DatasetSum::default(),
             is_rolled_back: false,
+            doubts_in: None,
             led: 0,
             lacked_room: false,
             has_new_config: false,
@@ -216,14 +231,40 @@ impl Groups {
         }
     }
 
-    /// The number of a group's replica. `None`: it is on another shard, has not started, or is retired.
+    /// The number of a group's replica. `None`: this shard has none.
+    #[inline]
     pub(crate) fn number_of(&self, group: GroupId) -> Option<usize> {
-        Some((*self.by_group.get(group.0 as usize)?)? as usize)
+        self.hosted.get(group)?.replica()
     }
 
-    /// The same if this node holds the group.
-    pub(crate) fn held_number_of(&self, group: GroupId) -> Option<usize> {
-        self.number_of(group).filter(|number| self.replicas[*number].holding.is_held())
+    /// A group's router. `None`: it is on another shard, has not started, or is retired.
+    pub(super) fn router(&self, group: GroupId) -> Option<&Router> {
+        Some(&self.hosted.get(group)?.router)
+    }
+
+    pub(crate) fn routers(&self) -> impl Iterator<Item = (GroupId, &Router)> {
+        self.hosted.iter().map(|(id, group)| (id, &group.router))
+    }
+
+    /// The hosted groups without a replica.
+    pub(super) fn absent(&self) -> impl Iterator<Item = GroupId> {
+        self.absent.iter().copied()
+    }
+
+    /// A replica that is not retired, with the router of its group.
+    #[inline]
+    pub(super) fn with_router(&mut self, number: usize) -> (&mut Replica, &mut Router) {
+        let replica = &mut self.replicas[number];
+        runtime::assert_in_tests!(!replica.holding().is_retired(), "a retired replica has no router");
+        let router = &mut self.hosted[replica.group].router;
+        (replica, router)
+    }
+
+    /// The replica, if any, and the router of a hosted group.
+    #[inline]
+    fn parts(&mut self, group: GroupId) -> (Option<&mut Replica>, &mut Router) {
+        let group = &mut self.hosted[group];
+        (group.replica().map(|number| &mut self.replicas[number]), &mut group.router)
     }
 
     fn hosts(&self, group: GroupId) -> bool {
@@ -273,8 +314,17 @@ impl Groups {
     /// Has this turn, or else the next, visit a replica.
     pub(super) fn mark_dirty(&mut self, number: usize) {
         let replica = &mut self.replicas[number];
-        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.holding.is_retired() {
+        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.holding().is_retired() {
             self.dirty.push(number);
+        }
+    }
+
+    /// The same for a hosted group.
+    #[inline]
+    fn mark_group(&mut self, group: GroupId) {
+        match self.number_of(group) {
+            Some(number) => self.mark_dirty(number),
+            None => _ = self.dirty_absent.insert(group),
         }
     }
 
@@ -295,7 +345,7 @@ impl Groups {
     /// Keeps the handover of a leader for the replica that is to succeed it.
     pub(super) fn inherit(&mut self, handover: Handover) {
         if let Some(number) = self.number_of(handover.group) {
-            self.replicas[number].inherited = Some(Box::new(handover));
+            self.replicas[number].keep_handover(handover);
         }
     }
 
@@ -304,22 +354,21 @@ impl Groups {
         std::mem::take(&mut self.has_new_config)
     }
 
-    /// Steps a Raft message. `is_log_crowded` tells whether the log is over half of its cap.
+    /// Steps a Raft message. `is_log_near_cap` tells whether the log is over half of its cap.
     pub(super) fn step<D: Disk>(
         &mut self,
         now: Time,
         log: &mut ShardLog<D>,
         incoming: Incoming<'_>,
-        is_log_crowded: impl FnOnce(&Log<D>) -> bool,
+        is_log_near_cap: impl FnOnce(&Log<D>) -> bool,
     ) {
         let Incoming { from, message, entries, configs, is_sender_lost } = incoming;
-        runtime::mutant!("placing.message_makes_replica" => self.number_of(message.group).into_iter().for_each(|number| if !self.replicas[number].holding.is_held() { self.replicas[number].holding = replica::Holding::Transient }));
         // Only the table makes a replica.
-        let Some(number) = self.held_number_of(message.group) else { return };
+        let Some(number) = self.number_of(message.group) else { return };
         self.mark_dirty(number);
         let replica = &mut self.replicas[number];
         // A stopped replica never frees its entries, so it leaves half of the log to the others.
-        let has_room = !(replica.has_stopped() && is_log_crowded(log))
+        let has_room = !(replica.has_stopped() && is_log_near_cap(log))
             && replica.has_room_for(log, &message.body, entries);
         if entries.is_empty() || has_room {
             replica.step(now, log, from, message, entries, &configs);
@@ -343,16 +392,16 @@ impl Groups {
     fn follow_event<D: Disk>(&mut self, log: &mut Log<D>, number: usize, event: Event) {
         let replica = &mut self.replicas[number];
         match event {
+            _ if replica.holding().is_retired() => {}
             Event::BecameLeader { term, noop } => {
                 tracing::info!(group = %replica.group, %term, "leads");
                 replica.append_noop(log, noop);
-                replica.led_terms = [Some(term), replica.led_terms[0]];
                 self.preferences.add(number);
                 self.has_new_config = true;
             }
             Event::SteppedDown { term } => {
                 tracing::info!(group = %replica.group, %term, "stepped down");
-                replica.stepped_down(log);
+                replica.stepped_down(&mut self.hosted[replica.group].router, log);
             }
             Event::LeaderChanged { .. } => {}
             Event::ConfigAppended { id, config } => {
@@ -361,8 +410,10 @@ impl Groups {
             }
             Event::ConfigCommitted { index, config } => {
                 tracing::debug!(group = %replica.group, %index, ?config, "has a new configuration");
+                let is_removed = replica.raft.is_leader() && !config.voters.contains(&replica.raft.node());
+                self.resigning.extend(is_removed.then_some(number));
                 self.has_new_config = true;
-                self.posting.due.extend(replica.holding.is_placed().then_some(number));
+                self.posting.due.extend(replica.holding().is_placed().then_some(number));
             }
             Event::Recovered => tracing::info!(group = %replica.group, "has healed from its peers"),
             Event::NeedsSnapshot { to } => {
@@ -405,10 +456,10 @@ impl Groups {
         if replica.collect_write(log) {
             self.writing.push_back((log.building(), number));
         }
-        if replica.holding.is_held() {
-            self.timers.schedule(number, replica.raft.deadline());
-        }
-        if !replica.is_listed_waiting && replica.has_waiting() {
+        self.timers.schedule(number, replica.raft.deadline());
+        if !replica.is_listed_waiting
+            && (replica.has_waiting() || self.hosted[replica.group].router.has_waiting())
+        {
             replica.is_listed_waiting = true;
             self.waiting.push(number);
         }
@@ -420,9 +471,7 @@ impl Groups {
         let (_, number) = writers.next()?;
         let replica = &self.replicas[*number];
         // No entry follows while a request waits for the whole log to be applied.
-        if !replica.raft.is_leader()
-            || replica.decisions.is_awaited
-            || writers.any(|(_, other)| other != number)
+        if !replica.raft.is_leader() || replica.is_log_awaited() || writers.any(|(_, other)| other != number)
         {
             return None;
         }
@@ -430,15 +479,15 @@ impl Groups {
         (replica.raft.last() > issued).then(|| UnderWay {
             gathered: replica.raft.last().0 - issued.0,
             issued: issued.0.saturating_sub(replica.raft.committed().0),
-            gathered_connections: replica.waiters.connections_behind(issued),
-            connections: replica.waiters.connections_behind(replica.raft.applied_index()),
+            gathered_connections: replica.connections_behind(issued),
+            connections: replica.connections_behind(replica.raft.applied_index()),
         })
     }
 
     /// Ticks the cores whose deadlines have come.
     pub(super) fn tick<D: Disk>(&mut self, now: Time, log: &mut Log<D>) {
         while let Some(number) = self.timers.take_due(now) {
-            if !self.replicas[number].holding.is_held() {
+            if self.replicas[number].holding().is_retired() {
                 continue;
             }
             let raft = &mut self.replicas[number].raft;
@@ -459,22 +508,37 @@ impl Groups {
     /// Fails the requests whose deadlines have passed, and has held ones offered again.
     pub(super) fn expire(&mut self, turn: &mut Turn, is_log_full: bool) {
         if self.has_retiring {
-            self.retire_replicas(turn);
+            self.retire_groups(turn);
         }
         for number in std::mem::take(&mut self.waiting) {
-            let replica = &mut self.replicas[number];
-            replica.expire(turn.now, is_log_full, &mut turn.answers);
-            replica.is_listed_waiting = replica.has_waiting();
+            let (replica, router) = self.with_router(number);
+            if turn.now >= router.earliest_timeout() {
+                replica.expire(turn.now, &mut turn.answers);
+                let (has_no_room, is_busy) = (
+                    replica.raft.is_leader() && is_log_full,
+                    router.cause() == Cause::NoRoom || replica.is_locked(),
+                );
+                router.expire(turn.now, &mut turn.answers, |head| head.refusal(has_no_room, is_busy));
+            }
+            replica.is_listed_waiting = replica.has_waiting() || router.has_waiting();
             if replica.is_listed_waiting {
                 self.waiting.push(number);
             }
             self.mark_dirty(number);
         }
+        for group in &self.absent {
+            let router = &mut self.hosted[*group].router;
+            self.dirty_absent.extend(router.has_waiting().then_some(*group));
+            if turn.now >= router.earliest_timeout() {
+                let is_busy = router.cause() == Cause::NoRoom;
+                router.expire(turn.now, &mut turn.answers, |head| head.refusal(false, is_busy));
+            }
+        }
     }
 
     /// No request for `group` fails before this time, whatever its deadline.
     pub(super) fn earliest_timeout(&self, group: GroupId) -> Time {
-        self.number_of(group).map_or(Time(0), |number| self.replicas[number].router.earliest_timeout())
+        self.router(group).map_or(Time(0), Router::earliest_timeout)
     }
 
     /// Fails the overdue requests that wait for the cluster to form.
@@ -484,19 +548,21 @@ impl Groups {
 
     /// Fails all open requests, at the end of a planned stop.
     pub(super) fn fail_all(&mut self, turn: &mut Turn) {
-        for replica in &mut self.replicas {
-            replica.unpark();
-            replica
-                .router
-                .expire(Time::NEVER, &mut turn.answers, |head| head.reply_to.unapplied(Outcome::Stopping));
-            replica.expire(Time::NEVER, false, &mut turn.answers);
+        for group in self.hosted.ids() {
+            let (mut replica, router) = self.parts(group);
+            replica.iter_mut().for_each(|replica| replica.unpark(router));
+            router.expire(Time::NEVER, &mut turn.answers, |head| {
+                Retry::without_bytes(head.reply_to, Outcome::Stopping)
+            });
+            replica.iter_mut().for_each(|replica| replica.expire(Time::NEVER, &mut turn.answers));
         }
         self.unstarted.expire(Time::NEVER, &mut turn.answers, |_| Outcome::Stopping);
     }
 
     pub(super) fn owes_answers(&self) -> bool {
-        let owes = |replica: &Replica| replica.has_waiting() || !replica.router.forwarded().is_empty();
-        self.unstarted.has_held() || self.iter().any(owes)
+        self.unstarted.has_held()
+            || self.iter().any(Replica::has_waiting)
+            || self.routers().any(|(_, router)| router.has_held() || !router.forwarded().is_empty())
     }
 
     /// Lists a replica whose task has just paused.
@@ -515,7 +581,7 @@ impl Groups {
     /// Ends the scripts that run on this shard, and counts them.
     pub(super) fn kill_scripts(&mut self) -> u64 {
         let Groups { busy, replicas, .. } = self;
-        let kill = |number: &usize| replicas[*number].task.as_mut().is_some_and(|task| task.kill_script());
+        let kill = |number: &usize| replicas[*number].kill_script();
         busy.iter().map(kill).map(u64::from).sum()
     }
 
@@ -534,12 +600,13 @@ impl Groups {
         let is_any_full = is_disk_full || peers.is_any_disk_full();
         for replica in &mut self.replicas {
             let room = is_any_full.then(|| replica::room::room_of(replica, turn.node(), peers, is_disk_full));
-            replica.room = room.unwrap_or_default();
+            replica.set_room(room.unwrap_or_default());
         }
     }
 
     /// Tells the replicas which entries a new version of the members skips.
-    pub(super) fn adopt_skips(&mut self, turn: &Turn, members: &Members) {
+    pub(super) fn adopt_skips(&mut self, turn: &Turn, members: &Arc<Members>) {
+        self.members = Some(Arc::clone(members));
         let all = members.skipped();
         for number in self.numbers() {
             if self.replicas[number].adopt_skips(turn, members, &all) {
@@ -548,8 +615,9 @@ impl Groups {
         }
     }
 
-    /// Tells the core of each group that `link` carries, and marks its replica dirty.
+    /// Marks each group dirty that `link` carries, and tells its core.
     pub(super) fn for_link(&mut self, peers: &Peers, link: usize, tell: impl Fn(&mut raft::Raft)) {
+        self.dirty_absent.extend(self.absent.iter().filter(|group| peers.carries(link, **group)));
         for number in self.numbers() {
             if peers.carries(link, self.replicas[number].group) {
                 tell(&mut self.replicas[number].raft);
@@ -561,6 +629,22 @@ impl Groups {
     /// The replicas, for the frames that they owe.
     pub(super) fn senders(&mut self) -> &mut [Replica] {
         &mut self.replicas
+    }
+
+    /// Follows the cores that have resigned while they sent. A removed leader resigns after its last messages.
+    #[inline]
+    pub(super) fn follow_resigned<D: Disk>(&mut self, log: &mut Log<D>) {
+        if self.resigning.is_empty() {
+            return;
+        }
+        for number in std::mem::take(&mut self.resigning) {
+            if self.replicas[number].leads() {
+                self.resigning.push(number);
+            } else {
+                self.follow_core(log, number);
+                self.mark_dirty(number);
+            }
+        }
     }
 
     /// Whether no list names a replica.

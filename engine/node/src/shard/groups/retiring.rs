@@ -6,13 +6,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use raft::{Config, GroupId, Index, Raft, Time};
+use raft::{Config, GroupId, Index, Raft};
 use raftlog::RecoveredGroup;
 use runtime::Disk;
 
 use super::replica::{Holding, Replica};
 use super::{Groups, Output, starting};
-use crate::request::Outcome;
+use crate::app::Dataset;
 use crate::shard::log::ShardLog;
 use crate::shard::turn::Turn;
 
@@ -20,39 +20,43 @@ use crate::shard::turn::Turn;
 const RETIRED_FOR: Duration = Duration::from_millis(300);
 
 impl Groups {
-    /// Retires the replicas whose groups the table has retired. A replica first awaits the answers to its forwarded requests, whose
-    /// outcomes would be unknown otherwise.
-    pub(super) fn retire_replicas(&mut self, turn: &mut Turn) {
+    /// Ends the groups that the table has retired. A router first awaits the answers to its forwarded requests, whose outcomes would be
+    /// unknown otherwise.
+    pub(super) fn retire_groups(&mut self, turn: &mut Turn) {
         self.has_retiring = false;
-        for number in self.numbers() {
-            let group = self.replicas[number].group;
-            if self.table.is_retired(group) && self.replicas[number].router.forwarded().awaits_answers() {
+        for group in self.hosted.ids() {
+            if self.table.is_retired(group) && self.hosted[group].router.forwarded().awaits_answers() {
                 self.has_retiring = true;
             } else if self.table.is_retired(group) {
-                runtime::mark!("table.retired");
-                tracing::info!(%group, "is retired");
-                self.retire(turn, number);
-                turn.directory.groups.retire(group);
-                self.outputs.push_back(Output::Retired(group));
+                self.retire_group(turn, group);
             }
         }
     }
 
-    /// Whether an earlier replica of the same group is not destroyed yet. Its end takes the group's log and files with it.
-    pub(in crate::shard) fn follows_retired(&self, number: usize) -> bool {
+    fn retire_group(&mut self, turn: &mut Turn, group: GroupId) {
+        runtime::mark!("table.retired");
+        tracing::info!(%group, "is retired");
+        let (replica, router) = self.parts(group);
+        replica.into_iter().for_each(|replica| replica.unpark(router));
+        router.close(&mut turn.answers);
+        self.number_of(group).into_iter().for_each(|number| self.retire(turn, number));
+        self.set_share(turn, group, Dataset::default());
+        self.hosted.remove(group);
+        self.absent.remove(&group);
+        self.dirty_absent.remove(&group);
+        turn.directory.groups.retire(group);
+        self.outputs.push_back(Output::Retired(group));
+    }
+
+    /// Whether a retired replica of a group is not destroyed yet. Its end takes the group's log and files with it.
+    pub(super) fn has_retired(&self, group: GroupId) -> bool {
         runtime::mutant!("placing.predecessor_ignored" => return false);
-        let group = self.replicas[number].group;
-        self.retired.iter().any(|(_, old)| *old != number && self.replicas[*old].group == group)
+        self.retired.iter().any(|(_, old)| self.replicas[*old].group == group)
     }
 
     /// The first step. It ends the replica's requests.
     pub(super) fn retire(&mut self, turn: &mut Turn, number: usize) {
-        let replica = &mut self.replicas[number];
-        replica.unpark();
-        replica.router.close(&mut turn.answers);
-        replica.expire(Time::NEVER, false, &mut turn.answers);
-        replica.replicas_waiters.drain(..).for_each(|waiter| turn.answers.fail(waiter.to, Outcome::Unknown));
-        (replica.holding, self.by_group[replica.group.0 as usize]) = (Holding::Retired, None);
+        self.replicas[number].retire(&mut turn.answers);
         for list in
             [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked, &mut self.posting.due]
         {
@@ -86,7 +90,7 @@ impl Groups {
         let raft = Raft::new(&self.raft_settings, group, false, empty, turn.now);
         let mut husk =
             Replica::new(group, raft, self.new_machine(group), Rc::<Config>::default(), turn.pulse.clone());
-        husk.holding = Holding::Retired;
+        husk.set_holding(Holding::Retired, None);
         self.replicas[number] = husk;
         self.retired.pop_front();
         self.vacant.push(number);

@@ -1,10 +1,12 @@
-//! What the leaders of several groups tell all nodes under a limit on the data. Only a leader knows how its keys are used.
+//! Each group's share of the node's sums. Under a limit on the data the leaders send theirs to all nodes, since only a leader knows
+//! how its keys are used.
 
 use std::time::Duration;
 
 use raft::{GroupId, Time};
 
 use super::Groups;
+use super::group::Group;
 use crate::app::{Ahead, Dataset};
 use crate::base::wire::{Note, Share};
 use crate::shard::peers::Peers;
@@ -55,23 +57,53 @@ impl Groups {
         }
     }
 
+    /// Brings the node's sums up to date with a group, whose replica here has the keys `own`.
+    #[inline]
+    pub(super) fn follow_share(&mut self, turn: &Turn, group: GroupId, own: Dataset) {
+        self.set_share(turn, group, self.share_of(group, own));
+    }
+
+    #[inline]
+    pub(super) fn set_share(&mut self, turn: &Turn, group: GroupId, now: Dataset) {
+        let before = std::mem::replace(&mut self.hosted[group].share, now);
+        if before == now {
+            return;
+        }
+        self.dataset.follow(&before, &now);
+        let metrics = turn.metrics();
+        for (sum, before, now) in [
+            (&metrics.dataset_bytes, before.bytes, now.bytes),
+            (&metrics.expiring_keys, before.expiring, now.expiring),
+            (&metrics.awaited_keys, before.awaited[0], now.awaited[0]),
+            (&metrics.awaited_streams, before.awaited[1], now.awaited[1]),
+            (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
+        ] {
+            sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
+        }
+        metrics
+            .expired_fields
+            .set(metrics.expired_fields.get() + now.expired_fields.saturating_sub(before.expired_fields));
+        metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
+        metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
+    }
+
     /// A group's part of the node's sums. A guest has it from the leader.
     #[inline]
-    pub(super) fn share_of(&self, number: usize, own: Dataset) -> Dataset {
-        let replica = &self.replicas[number];
-        let Some(guest) = replica.router.guest().filter(|_| !runtime::mutant!("guest.bytes_left_out")) else {
+    fn share_of(&self, group: GroupId, own: Dataset) -> Dataset {
+        let Group { router, share, .. } = &self.hosted[group];
+        let Some(guest) = router.guest().filter(|_| !runtime::mutant!("guest.bytes_left_out")) else {
             return own;
         };
-        match self.shares.get(&replica.group).filter(|(_, until)| guest.heard_at < *until) {
+        match self.shares.get(&group).filter(|(_, until)| guest.heard_at < *until) {
             Some((Share { bytes, slots, .. }, _)) => {
                 Dataset { bytes: *bytes, slots: *slots, ..guest.share(own) }
             }
             // The table and the bulletin may be of different sides of a step, and the next share has both of one moment.
             None if guest.heard_at < self.shares_due => {
-                Dataset { bytes: replica.share.bytes, slots: replica.share.slots, ..guest.share(own) }
+                Dataset { bytes: share.bytes, slots: share.slots, ..guest.share(own) }
             }
             None => {
-                let slots = self.table.ranges.slots(replica.group);
+                let slots = self.table.ranges.slots(group);
                 Dataset { slots: slots.end - slots.start, ..guest.share(own) }
             }
         }

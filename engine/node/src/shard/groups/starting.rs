@@ -1,21 +1,23 @@
-//! Starts replicas: those of the recovered groups once the cluster has formed, and one for each group that the table gains.
+//! Starts groups and their replicas: the recovered ones once the cluster has formed, and those that the table gains.
 
 use std::rc::Rc;
 
 use net::forming::{Cluster, Roster};
-use raft::{Config, EntryId, GroupId, Index, NodeId, Raft, Restored, Standing, Term};
+use raft::{Config, EntryId, GroupId, HardState, Index, NodeId, Raft, Restored, Standing, Term};
 use raftlog::RecoveredGroup;
 use snapshot::Manifest;
 
 use super::Groups;
 use super::backlog::Backlog;
+use super::group::Presence;
 use super::replica::Holding;
 use super::replica::Replica;
 use super::replica::machine::Machine;
 use super::replica::skips::Skips;
 use crate::base::fatal::Fatal;
 use crate::base::placement::preferred_leader;
-use crate::members::Members;
+use crate::members::{Founders, Members};
+use crate::request::bulletin::Bulletin;
 use crate::shard::turn::Turn;
 
 impl Groups {
@@ -54,9 +56,9 @@ impl Groups {
             self.recovered.iter().filter(|(known, _)| has_data(known)).map(|(known, _)| known.group),
         );
         for group in self.table.hosted_by(self.placement, self.shard).chain(left) {
-            if self.number_of(group).is_none() && self.have_started() {
+            if self.hosted.get(group).is_none() && self.have_started() {
                 let voters = self.table.placing.of(group).map_or(&nodes, |holders| &holders.voters);
-                self.start_replica(
+                self.start_group(
                     turn,
                     group,
                     preferred_leader(group, shards_min, voters) == Some(turn.node()),
@@ -64,21 +66,84 @@ impl Groups {
             }
         }
         self.list_live();
-        self.retire_replicas(turn);
-        self.numbers().for_each(|number| self.follow_holders(turn, number));
+        self.retire_groups(turn);
+        self.hosted.ids().into_iter().for_each(|group| self.follow_holders(turn, group));
+    }
+
+    /// Starts a group: with a replica if this node holds it, or still has data of it.
+    fn start_group(&mut self, turn: &mut Turn, group: GroupId, is_preferred: bool) {
+        let place = self.recovered.iter().position(|(known, _)| known.group == group);
+        let (known, machine) = place.map(|place| self.recovered.swap_remove(place)).unzip();
+        let known = RecoveredGroup { group, ..known.unwrap_or_default() };
+        if known.last == Index::ZERO && !self.table.placing.holds(group, turn.node()) {
+            return self.set_absent(turn, group, known.hard_state);
+        }
+        let machine = machine.unwrap_or_else(|| self.new_machine(group));
+        let number = self.start_replica(turn, (known, machine), is_preferred);
+        if self.is_rolled_back {
+            self.recover_from_rollback(turn, number);
+        }
+    }
+
+    /// Starts an empty replica of a group that has none, once the last one is destroyed.
+    pub(in crate::shard) fn gain_replica(&mut self, turn: &mut Turn, group: GroupId) {
+        let Some(Presence::Absent(hard_state)) = self.hosted.get(group).map(|group| group.presence) else {
+            return;
+        };
+        if self.has_retired(group) {
+            return;
+        }
+        let known = RecoveredGroup { group, hard_state, ..RecoveredGroup::default() };
+        let number = self.start_replica(turn, (known, self.new_machine(group)), false);
+        let replica = &mut self.replicas[number];
+        replica.set_holding(Holding::Transient, None);
+        // The standing does not tell whether a rollback has caused it.
+        if self.is_rolled_back || hard_state.standing == Standing::Recovering {
+            replica.raft.recover_from_rollback(turn.now);
+        }
+        if let Some(members) = &self.members {
+            replica.adopt_skips(turn, members, &members.skipped());
+        }
+        self.absent.remove(&group);
+        self.dirty_absent.remove(&group);
+        self.list_live();
+    }
+
+    /// Leaves a group without a replica, and makes this node its guest.
+    pub(super) fn set_absent(&mut self, turn: &Turn, group: GroupId, hard_state: HardState) {
+        self.hosted.set(group, Presence::Absent(hard_state));
+        self.absent.insert(group);
+        self.dirty_absent.insert(group);
+        if self.hosted[group].router.guest().is_none() {
+            let founders = Vec::from_iter(self.founders_of(group).iter().map(|(node, _)| *node));
+            let unknown = Bulletin {
+                term: Term(0),
+                applied: Index::ZERO,
+                config: Config::of_voters(&founders),
+                is_config_committed: true,
+                bytes: 0,
+                dataset: Default::default(),
+                counts: Default::default(),
+            };
+            self.hosted[group].router.become_guest(turn, group, None, unknown);
+        }
+    }
+
+    fn founders_of(&self, group: GroupId) -> &Founders {
+        self.table.founders(group).or(self.founders.as_ref()).expect("the cluster has formed")
     }
 
     /// Starts one replica, with the founders of its group as the voters. Its log or checkpoint has the later configurations.
-    pub(super) fn start_replica(&mut self, turn: &mut Turn, group: GroupId, is_preferred: bool) -> usize {
-        let (known, machine) = match self.recovered.iter().position(|(known, _)| known.group == group) {
-            Some(at) => self.recovered.swap_remove(at),
-            None => (RecoveredGroup::default(), self.new_machine(group)),
-        };
-        let founders = self.table.founders(group).or(self.founders.as_ref()).expect("the cluster has formed");
+    fn start_replica(
+        &mut self,
+        turn: &mut Turn,
+        (known, machine): (RecoveredGroup, Machine),
+        is_preferred: bool,
+    ) -> usize {
+        let (group, founders) = (known.group, self.founders_of(known.group));
         let founded = founders.contains(&(turn.node(), turn.settings.incarnation));
-        let is_held = known.last > Index::ZERO || self.table.placing.holds(group, turn.node());
         let restored = restored(known, &Vec::from_iter(founders.iter().map(|(node, _)| *node)), founded);
-        let config = match self.replicas.last().map(|replica| &replica.config) {
+        let config = match self.replicas.last().map(Replica::config) {
             Some(shared) if **shared == restored.config => Rc::clone(shared),
             _ => Rc::new(restored.config.clone()),
         };
@@ -94,23 +159,18 @@ impl Groups {
         }
         let number = self.vacant.pop().unwrap_or(self.replicas.len());
         self.backlog.add(number, &raft);
-        let mut replica = Replica::new(group, raft, machine, config, turn.pulse.clone());
-        replica.skips = Skips::at_start(&turn.settings, group, founded);
-        replica.holding = if is_held { Holding::Unplaced } else { Holding::Absent };
+        let skips = Skips::at_start(&turn.settings, group, founded);
+        let replica = Replica::new(group, raft, machine, config, turn.pulse.clone()).with_skips(skips);
         self.replicas.splice(number..self.replicas.len().min(number + 1), [replica]);
-        self.by_group.resize(self.by_group.len().max(group.0 as usize + 1), None);
-        self.by_group[group.0 as usize] = Some(u32::try_from(number).expect("no more replicas than ids"));
+        self.hosted.set(group, Presence::Replica(number));
         self.mark_dirty(number);
-        if self.is_rolled_back {
-            self.recover_from_rollback(turn, number);
-        }
-        self.follow_holders(turn, number);
         number
     }
 
     pub(super) fn list_live(&mut self) {
-        self.live =
-            (0..self.replicas.len()).filter(|number| !self.replicas[*number].holding.is_retired()).collect();
+        self.live = (0..self.replicas.len())
+            .filter(|number| !self.replicas[*number].holding().is_retired())
+            .collect();
     }
 }
 

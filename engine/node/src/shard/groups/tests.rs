@@ -28,7 +28,7 @@ fn a_write_is_answered_once_it_is_durable_and_reads_keep_their_places() {
 fn a_leader_whose_store_lags_holds_further_writes() {
     let mut parts = Parts::leading();
     let number = parts.groups.number_of(raft::GroupId(1)).unwrap();
-    parts.groups[number].needs_blocks = true;
+    parts.groups[number].await_blocks();
     for call in 1..=UNAPPLIED_MAX {
         parts.request(Write, call);
         if call % 1024 == 0 {
@@ -39,7 +39,7 @@ fn a_leader_whose_store_lags_holds_further_writes() {
     parts.request(Write, 0);
     parts.pass(MOMENT);
     assert_eq!((parts.groups[number].raft.last(), parts.answers().len()), (last, 0));
-    parts.groups[number].needs_blocks = false;
+    parts.groups[number].blocks_are_loaded();
     parts.groups.mark_dirty(number);
     parts.pass(4 * MOMENT);
     assert_eq!(parts.answers().last(), Some(&(0, Done, Some(UNAPPLIED_MAX + 1))));

@@ -9,13 +9,13 @@ const BYTES_MAX: usize = 64 << 10;
 /// A batch waits no longer for earlier ones, because a distant quorum would add its round trip once more.
 const BEHIND_TIME_MAX: Duration = Duration::from_millis(2);
 /// Fewer connections are not waited for.
-const CROWD_MIN: usize = 16;
+const WRITERS_MIN: usize = 16;
 /// A batch waits no longer for connections.
-const CROWD_TIME_MAX: Duration = Duration::from_micros(500);
-/// Each batch takes this part off the estimate of the crowd.
-const CROWD_DECAY: usize = 16;
-/// After this time without a batch the crowd has left.
-const CROWD_SILENCE_MAX: Duration = Duration::from_millis(5);
+const WRITERS_TIME_MAX: Duration = Duration::from_micros(500);
+/// Each batch takes this part off the estimate of the writers.
+const WRITERS_DECAY: usize = 16;
+/// After this time without a batch the writers have left.
+const WRITERS_SILENCE_MAX: Duration = Duration::from_millis(5);
 
 /// The writes under way at the one leader that has entries in the open batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,14 +28,14 @@ pub(crate) struct UnderWay {
     pub(crate) connections: usize,
 }
 
-/// The open batch waits while it is smaller than what is on its way to a commit, or has less than half of the *crowd*: the connections
+/// The open batch waits while it is smaller than what is on its way to a commit, or has less than half of the *writers*: the connections
 /// that lately had writes under way at once. Those come back soon after their answers. A lone client meets neither rule.
 #[derive(Default)]
 pub(super) struct Gathering {
     /// Since when the batch waits, and until when at most.
     wait: Option<(Time, Time)>,
-    crowd: usize,
-    crowd_ends: Option<Time>,
+    writers: usize,
+    writers_until: Option<Time>,
 }
 
 impl Gathering {
@@ -43,20 +43,20 @@ impl Gathering {
     pub(super) fn waits(&mut self, now: Time, bytes: usize, under_way: Option<UnderWay>) -> bool {
         let since = self.wait.take().map_or(now, |(since, _)| since);
         let Some(under_way) = under_way.filter(|_| bytes < BYTES_MAX) else { return false };
-        let crowd = if Some(now) < self.crowd_ends { self.crowd } else { 0 };
-        self.crowd = crowd.max(under_way.connections);
-        let lacks_crowd = self.crowd >= CROWD_MIN && under_way.gathered_connections < self.crowd / 2;
+        let writers = if Some(now) < self.writers_until { self.writers } else { 0 };
+        self.writers = writers.max(under_way.connections);
+        let lacks_writers = self.writers >= WRITERS_MIN && under_way.gathered_connections < self.writers / 2;
         let until = match under_way.gathered < under_way.issued {
             true => since + BEHIND_TIME_MAX,
-            false if lacks_crowd => since + CROWD_TIME_MAX,
+            false if lacks_writers => since + WRITERS_TIME_MAX,
             false => since,
         };
         if now < until {
             self.wait = Some((since, until));
             return true;
         }
-        self.crowd = if lacks_crowd { 0 } else { self.crowd - self.crowd / CROWD_DECAY };
-        self.crowd_ends = Some(now + CROWD_SILENCE_MAX);
+        self.writers = if lacks_writers { 0 } else { self.writers - self.writers / WRITERS_DECAY };
+        self.writers_until = Some(now + WRITERS_SILENCE_MAX);
         false
     }
 
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_waits_for_half_of_the_crowd_and_once_for_a_crowd_that_has_left() {
+    fn a_batch_waits_for_half_of_the_writers_and_once_for_writers_that_have_left() {
         let gathering = &mut Gathering::default();
         assert!(!waits(gathering, 0, 50, 0));
         assert!(waits(gathering, 300, 3, 0) && waits(gathering, 400, 20, 0) && !waits(gathering, 450, 25, 0));

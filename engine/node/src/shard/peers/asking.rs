@@ -10,7 +10,7 @@ use crate::base::level::{Level, QUESTIONS, TOLD_TIME};
 use crate::base::wire::{CallKind, Topic};
 use crate::members::Members;
 use crate::request::handover::Handover;
-use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace, Unanswered};
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Routing, Unanswered};
 use crate::shard::turn::Turn;
 
 /// The time in which news must reach a node.
@@ -33,16 +33,16 @@ impl Peers {
         self.links[link].outbox.note_answers(now, bytes);
     }
 
-    /// Takes out the requests whose answers are overdue. Those of a group have until its `patience` at least.
+    /// Takes out the requests whose answers are overdue. Those of a group have until its `earliest_timeout` at least.
     pub(in crate::shard) fn take_overdue(
         &mut self,
         now: Time,
-        patience: impl Fn(GroupId) -> Time,
+        earliest_timeout: impl Fn(GroupId) -> Time,
     ) -> Vec<Unanswered> {
-        if now < self.patient_until {
+        if now < self.grace_until {
             return Vec::new();
         }
-        self.links.iter_mut().flat_map(|state| state.outbox.overdue(now, &patience)).collect()
+        self.links.iter_mut().flat_map(|state| state.outbox.overdue(now, &earliest_timeout)).collect()
     }
 
     /// Tells `nodes` that the leader of `group` does long work, so that their requests wait.
@@ -94,13 +94,13 @@ impl Peers {
         self.is_up(link)
             && self.links[link]
                 .outbox
-                .call(CallKind::Question(topic), head, Trace::default(), &bytes)
+                .call(CallKind::Question(topic), head, Routing::default(), &bytes)
                 .is_some()
     }
 
     /// Gives the open requests more time, because a leader on another node does long work.
     pub(in crate::shard) fn wait_for_long_work(&mut self, turn: &Turn) {
-        self.patient_until = Time(turn.now.0.saturating_add(turn.settings.deadline_us)) + NEWS_TIME;
+        self.grace_until = Time(turn.now.0.saturating_add(turn.settings.deadline_us)) + NEWS_TIME;
     }
 
     /// Takes out the open requests of a link whose peer is silent.

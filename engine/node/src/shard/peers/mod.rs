@@ -1,6 +1,6 @@
 //! The peers of a shard: its links to the shards of other nodes.
 //!
-//! Inputs: socket events, requests to pass on, answers to send back, the replicas' outgoing messages.
+//! Inputs: socket events, requests to forward, answers to send back, the replicas' outgoing messages.
 //! Outputs: socket actions, [`LinkEvent`]s, received frames, the time that a quorum agrees on.
 
 mod asking;
@@ -37,7 +37,7 @@ use crate::base::io::{Action, Dialer};
 use crate::base::level::{BUSY_ANSWERS, CHECKUPS, LONG_REPLIES, Level};
 use crate::base::wire::{Beat, Note, Topic};
 use crate::directory::Directory;
-use crate::request::{Encode, Outcome, RequestHead, Trace};
+use crate::request::{Encode, Outcome, RequestHead, Routing};
 use clocks::Clocks;
 pub(super) use clocks::{WallClock, WallTime};
 pub(super) use frames::Sender;
@@ -88,7 +88,7 @@ pub(crate) struct Peers {
     /// This shard's newest heartbeat.
     heartbeat: Beat,
     /// No request is overdue before this time, because a leader on another node does long work.
-    patient_until: Time,
+    grace_until: Time,
     log_budget: LogBudget,
     seed: u64,
     /// The process of this node whose writes were last found missing.
@@ -149,7 +149,7 @@ impl Peers {
                 settings.memory_bytes,
                 settings.directory.placement.shards,
             ),
-            patient_until: Time(0),
+            grace_until: Time(0),
             clocks: Clocks::new(wall_ms),
         }
     }
@@ -295,10 +295,10 @@ impl Peers {
         &mut self,
         link: usize,
         head: RequestHead,
-        trace: Trace,
+        routing: Routing,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
-        self.is_up(link).then(|| self.links[link].outbox.forward(head, trace, body)).flatten()
+        self.is_up(link).then(|| self.links[link].outbox.forward(head, routing, body)).flatten()
     }
 
     /// The number that the next request on `link` gets.

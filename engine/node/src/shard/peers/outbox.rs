@@ -9,7 +9,7 @@ use raft::{GroupId, Time};
 
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
 use crate::base::wire::{Body, Call, CallKind, Reply, older};
-use crate::request::{Encode, Kind, Outcome, RequestHead, Silence, Trace, Unanswered};
+use crate::request::{Encode, Kind, Outcome, Owner, RequestHead, Routing, Silence, Unanswered};
 use crate::shard::answers::LONG_ANSWER_BYTES;
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
@@ -34,7 +34,7 @@ const FRAME_CALL_BYTES_MAX: usize = 512 << 10;
 const SMALL_REPLY_BYTES: usize = 4 << 10;
 
 /// A frame with this many bytes of answers shows that more may be queued behind it.
-const CROWDED_FRAME_BYTES: usize = FRAME_CALL_BYTES_MAX / 2;
+const FULL_FRAME_BYTES: usize = FRAME_CALL_BYTES_MAX / 2;
 
 /// Such a frame counts as on its way for this long. The sockets hold megabytes, and a close would discard them.
 const DELIVERY_TIME: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ const ALIGN: usize = raft::ENTRY_ALIGN;
 pub(crate) struct Answered<'a> {
     /// Its number on the link.
     pub(crate) sequence: u64,
-    pub(crate) head: RequestHead,
+    pub(crate) owner: Owner,
     pub(crate) outcome: Outcome,
     pub(crate) bytes: Cow<'a, [u8]>,
 }
@@ -70,11 +70,11 @@ pub(crate) struct Outbox {
     /// The most bytes of answers that wait for frames, and of one that arrives.
     reply_bytes_max: usize,
     /// No answer is overdue before this time, because it may be queued behind others.
-    crowded_until: Time,
+    congested_until: Time,
     /// Many bytes of answers may be on their way to the peer until then.
     delivered_at: Time,
-    /// Unanswered requests by sequence number, from `sent_first` on. Those in `calls` are the last ones.
-    sent: VecDeque<Option<RequestHead>>,
+    /// The owner and the deadline of each unanswered request, by number from `sent_first` on. Those in `calls` are the last ones.
+    sent: VecDeque<Option<(Owner, Time)>>,
     sent_first: u64,
     /// The empty places in `sent`, which stand behind an unanswered request.
     gaps: usize,
@@ -95,7 +95,7 @@ impl Outbox {
             leaving: Leaving::default(),
             arriving: Arriving::default(),
             reply_bytes_max,
-            crowded_until: Time(0),
+            congested_until: Time(0),
             delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
@@ -118,10 +118,10 @@ impl Outbox {
     pub(crate) fn forward(
         &mut self,
         head: RequestHead,
-        trace: Trace,
+        routing: Routing,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
-        self.call(head.call_kind(), head, trace, body)
+        self.call(head.call_kind(), head, routing, body)
     }
 
     /// The same for a call of any kind.
@@ -129,7 +129,7 @@ impl Outbox {
         &mut self,
         kind: CallKind,
         head: RequestHead,
-        trace: Trace,
+        routing: Routing,
         body: &dyn Encode,
     ) -> Option<(u64, &[u8])> {
         let bytes = body.encoded_bytes();
@@ -146,7 +146,7 @@ impl Outbox {
         let number = self.next_sequence();
         let call = Call {
             group: head.group,
-            trace,
+            routing,
             sequence: number,
             kind,
             time_left_us: 0,
@@ -158,7 +158,9 @@ impl Outbox {
         let place = &mut self.call_bytes[start..];
         body.encode(place);
         self.calls.push_back((call, head.deadline));
-        self.sent.push_back(Some(head));
+        let owner =
+            if head.kind == Kind::Node { Owner::Asker(head.reply_to) } else { Owner::Router(head.group) };
+        self.sent.push_back(Some((owner, head.deadline)));
         Some((number, place))
     }
 
@@ -204,7 +206,7 @@ impl Outbox {
         if other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX {
             body.replies.extend(self.leaving.next_piece(tail));
         }
-        if tail.len() - start >= CROWDED_FRAME_BYTES {
+        if tail.len() - start >= FULL_FRAME_BYTES {
             self.delivered_at = now + DELIVERY_TIME;
         }
     }
@@ -299,7 +301,7 @@ impl Outbox {
     pub(crate) fn unanswered(&self) -> usize {
         let not_forgotten = self.sent.iter().take_while(|sent| sent.is_none()).count();
         not_forgotten
-            + self.sent.iter().flatten().filter(|head| head.kind != crate::request::Kind::Node).count()
+            + self.sent.iter().flatten().filter(|(owner, _)| matches!(owner, Owner::Router(_))).count()
     }
 
     /// Whether an answer waits for a frame, or may not have reached the peer yet.
@@ -319,8 +321,8 @@ impl Outbox {
 
     /// Notes that a frame with `bytes` of answers has come. A full one keeps the other answers from being overdue.
     pub(crate) fn note_answers(&mut self, now: Time, bytes: usize) {
-        if bytes >= CROWDED_FRAME_BYTES {
-            self.crowded_until = now + ANSWER_GRACE;
+        if bytes >= FULL_FRAME_BYTES {
+            self.congested_until = now + ANSWER_GRACE;
         }
     }
 
@@ -341,17 +343,17 @@ impl Outbox {
         };
         let whole = self.arriving.finish(sequence, bytes);
         let (outcome, bytes) = whole.map_or((Outcome::Unknown, Cow::default()), |bytes| (outcome, bytes));
-        Some(Answered { sequence, head: self.answered(sequence)?, outcome, bytes })
+        Some(Answered { sequence, owner: self.answered(sequence)?, outcome, bytes })
     }
 
     /// Takes out the request that an answer belongs to. `None`: it was not sent, or has ended already.
-    fn answered(&mut self, sequence: u64) -> Option<RequestHead> {
+    fn answered(&mut self, sequence: u64) -> Option<Owner> {
         let place = usize::try_from(sequence.checked_sub(self.sent_first)?).ok()?;
         let framed = self.sent.len() - self.calls.len();
-        let head = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
+        let (owner, _) = self.sent.get_mut(place).filter(|_| place < framed)?.take()?;
         self.gaps += 1;
         self.forget_answered();
-        Some(head)
+        Some(owner)
     }
 
     fn forget_answered(&mut self) {
@@ -362,19 +364,24 @@ impl Outbox {
         }
     }
 
-    /// Takes out the oldest requests whose answers are overdue. Those of a group have until its `patience` at least.
+    /// Takes out the oldest requests whose answers are overdue. Those of a group have until its `earliest_timeout` at least.
     /// A leader answers by the deadline, so one that is silent well past it has lost the request.
-    pub(crate) fn overdue(&mut self, now: Time, patience: impl Fn(GroupId) -> Time) -> Vec<Unanswered> {
+    pub(crate) fn overdue(
+        &mut self,
+        now: Time,
+        earliest_timeout: impl Fn(GroupId) -> Time,
+    ) -> Vec<Unanswered> {
         let framed = self.sent.len() - self.calls.len();
         let mut overdue = Vec::new();
         for (sequence, place) in (self.sent_first..).zip(self.sent.range_mut(..framed)) {
-            let Some(head) = *place else { continue };
-            if now < (head.deadline.max(patience(head.group)) + ANSWER_GRACE).max(self.crowded_until) {
+            let Some((owner, deadline)) = *place else { continue };
+            let group = if let Owner::Router(group) = owner { group } else { GroupId(0) };
+            if now < (deadline.max(earliest_timeout(group)) + ANSWER_GRACE).max(self.congested_until) {
                 break;
             }
             *place = None;
             self.gaps += 1;
-            overdue.push(Unanswered { sequence, head, silence: Silence::Overdue });
+            overdue.push(Unanswered { sequence, owner, silence: Silence::Overdue });
         }
         self.forget_answered();
         overdue
@@ -395,9 +402,9 @@ impl Outbox {
         self.calls.clear();
         self.call_bytes.clear();
         (self.sent_first, self.framed_bytes, self.question_bytes, self.gaps) = (next, 0, 0, 0);
-        let unanswered = |(sequence, head): (u64, Option<RequestHead>)| {
+        let unanswered = |(sequence, sent): (u64, Option<(Owner, Time)>)| {
             let silence = if sequence < unsent_from { Silence::Lost } else { Silence::Unsent };
-            Some(Unanswered { sequence, head: head?, silence })
+            Some(Unanswered { sequence, owner: sent?.0, silence })
         };
         (first..).zip(self.sent.drain(..)).filter_map(unanswered).collect()
     }
@@ -416,7 +423,7 @@ mod tests {
     #[test]
     fn an_answer_to_a_request_that_was_not_sent_is_ignored() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Routing::default(), &b"w1".to_vec()).is_some());
         assert!(outbox.answered(0).is_none());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty());
         assert!(
@@ -428,21 +435,21 @@ mod tests {
     #[test]
     fn a_lost_link_tells_its_sent_requests_from_its_unsent_ones() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
-        assert!(outbox.forward(head(2, Kind::Read), Trace::default(), &b"r2".to_vec()).is_some());
-        assert!(outbox.forward(head(3, Kind::Write), Trace::default(), &b"w3".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Routing::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(2, Kind::Read), Routing::default(), &b"r2".to_vec()).is_some());
+        assert!(outbox.forward(head(3, Kind::Write), Routing::default(), &b"w3".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(500_000));
         assert_eq!(body.calls.len(), 3);
         assert_eq!(body.calls[0].time_left_us, 1_500_000);
         assert_eq!(tail.len(), 48, "each command starts on 16 bytes");
-        assert!(outbox.forward(head(4, Kind::Write), Trace::default(), &b"w4".to_vec()).is_some());
-        assert_eq!(outbox.answered(0).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 1 }));
+        assert!(outbox.forward(head(4, Kind::Write), Routing::default(), &b"w4".to_vec()).is_some());
+        assert_eq!(outbox.answered(0), Some(Owner::Router(GroupId(1))));
         assert!(outbox.answered(0).is_none(), "an answer comes once");
         let seen: Vec<_> = outbox.lost().iter().map(|lost| (lost.sequence, lost.silence)).collect();
         assert_eq!(seen, [(1, Silence::Lost), (2, Silence::Lost), (3, Silence::Unsent)]);
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "nothing is waited for");
-        assert!(outbox.forward(head(5, Kind::Write), Trace::default(), &b"w5".to_vec()).is_some());
+        assert!(outbox.forward(head(5, Kind::Write), Routing::default(), &b"w5".to_vec()).is_some());
         assert!(outbox.overdue(Time(9_000_000), |_| Time(0)).is_empty(), "not even sent");
         assert!(outbox.answered(3).is_none(), "sequences never repeat");
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
@@ -450,8 +457,8 @@ mod tests {
             outbox.overdue(Time(2_500_000), |_| Time(0)).is_empty(),
             "its deadline has passed, the grace has not"
         );
-        assert_eq!(outbox.answered(4).map(|head| head.reply_to), Some(ReplyTo::Handle { call: 5 }));
-        assert!(outbox.forward(head(6, Kind::Write), Trace::default(), &b"w6".to_vec()).is_some());
+        assert_eq!(outbox.answered(4), Some(Owner::Router(GroupId(1))));
+        assert!(outbox.forward(head(6, Kind::Write), Routing::default(), &b"w6".to_vec()).is_some());
         outbox.fill(&mut body, &mut tail, 0, Time(600_000));
         assert!(outbox.overdue(Time(3_000_000), |_| Time(2_000_001)).is_empty(), "its group makes progress");
         assert_eq!(outbox.overdue(Time(3_000_000), |_| Time(0)).len(), 1);
@@ -461,7 +468,7 @@ mod tests {
     #[test]
     fn giving_up_drops_requests_and_keeps_answers() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &b"w1".to_vec()).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Routing::default(), &b"w1".to_vec()).is_some());
         let (mut body, mut tail) = (Body::default(), Vec::new());
         outbox.fill(&mut body, &mut tail, 0, Time(0));
         outbox.reply(7, Outcome::Done, Cow::Borrowed(b"+OK"), false);
@@ -494,7 +501,7 @@ mod tests {
     #[test]
     fn large_requests_and_answers_get_their_own_frames() {
         let mut outbox = Outbox::new(0, 64 << 20);
-        assert!(outbox.forward(head(1, Kind::Write), Trace::default(), &vec![0; 20 << 20]).is_some());
+        assert!(outbox.forward(head(1, Kind::Write), Routing::default(), &vec![0; 20 << 20]).is_some());
         outbox.reply(1, Outcome::Done, vec![0; 20 << 20].into(), false);
         assert!(!outbox.wants_frame_without(1 << 20));
         assert!(outbox.wants_frame_without(20 << 20));
@@ -505,7 +512,7 @@ mod tests {
     fn short_answers_pass_a_long_one_which_is_not_overdue_while_it_comes() {
         let (mut leader, mut follower) = (Outbox::new(0, 64 << 20), Outbox::new(0, 64 << 20));
         assert!((0..2).all(|call| {
-            follower.forward(head(call, Kind::Write), Trace::default(), &b"w".to_vec()).is_some()
+            follower.forward(head(call, Kind::Write), Routing::default(), &b"w".to_vec()).is_some()
         }));
         frames(&mut follower, 0);
         let long: Vec<u8> = (0..=250).cycle().take(80 * PIECE_BYTES).collect();

@@ -11,7 +11,7 @@ use super::open_frame;
 use crate::base::io::Action;
 use crate::base::wire::older::Translated;
 use crate::base::wire::{Beat, Call};
-use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Trace};
+use crate::request::{Kind, Outcome, ReplyTo, RequestHead, Routing};
 use crate::shard::fixtures::{Parts, START, cluster};
 
 /// Each node has one link, and one socket.
@@ -46,7 +46,7 @@ fn connected() -> [End; 2] {
         peers.set_members(&cluster.roster);
         peers.connect(START, PeerShard { node: NodeId(other), shard: 0 }, 1);
         assert!(
-            peers.forward(LINK, head(Kind::Read, 0), Trace::default(), &Vec::new()).is_none(),
+            peers.forward(LINK, head(Kind::Read, 0), Routing::default(), &Vec::new()).is_none(),
             "the link is not up yet"
         );
     }
@@ -110,7 +110,7 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
             .forward(
                 LINK,
                 head(Kind::Write, 7),
-                Trace { term_tag: 5, awaited: 3, ..Trace::default() },
+                Routing { term_tag: 5, awaited: 3, ..Routing::default() },
                 &b"command".to_vec()
             )
             .is_some()
@@ -118,23 +118,24 @@ fn a_request_crosses_the_link_and_its_answer_finds_it() {
     exchange(&mut ends);
     let (call, range) = ends[1].calls.remove(0);
     assert_eq!(
-        (range.len(), call.time_left_us, call.trace.term_tag, call.trace.awaited),
+        (range.len(), call.time_left_us, call.routing.term_tag, call.routing.awaited),
         (7, 2_000_000, 5, 3)
     );
     ends[1].parts.peers.reply(NodeId(1), 0, call.sequence, Outcome::Done, b"+OK"[..].into());
     exchange(&mut ends);
     let (sequence, outcome, _) = ends[0].replies.remove(0);
     let peers = &mut ends[0].parts.peers;
-    let mut answered =
-        || peers.handle_reply(LINK, sequence, outcome, b"+OK").map(|answered| answered.head.reply_to);
-    assert_eq!([answered(), answered()], [Some(ReplyTo::Handle { call: 7 }), None]);
+    let mut answered = || peers.handle_reply(LINK, sequence, outcome, b"+OK").map(|answered| answered.owner);
+    assert_eq!([answered(), answered()], [Some(crate::request::Owner::Router(raft::GroupId(1))), None]);
 }
 
 #[test]
 fn a_silent_peer_is_given_up_with_its_requests() {
     let mut ends = connected();
     for (kind, call) in [(Kind::Write, 1), (Kind::Read, 2)] {
-        assert!(ends[0].parts.peers.forward(LINK, head(kind, call), Trace::default(), &Vec::new()).is_some());
+        assert!(
+            ends[0].parts.peers.forward(LINK, head(kind, call), Routing::default(), &Vec::new()).is_some()
+        );
     }
     exchange(&mut ends);
     let (peers, later) = (&mut ends[0].parts.peers, START + Duration::from_secs(1));

@@ -36,7 +36,7 @@ use crate::shard::pacer::{Lag, Pacer};
 use crate::shard::settings::ShardSettings;
 use crate::shard::turn::Turn;
 
-/// Groups that a crowded log names at a time.
+/// Groups that a log near its cap names at a time.
 const PINNING_MAX: usize = 16;
 /// Requests wait no longer than this for one flush, whose disk may hang.
 const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
@@ -194,7 +194,7 @@ impl<D: Disk> Checkpoints<D> {
     fn unflushed(&self, groups: &Groups, replica: usize) -> u64 {
         let raft = &groups[replica].raft;
         let entries = raft.applied_index().0.saturating_sub(raft.compacted().index.0);
-        let takes_room = self.plan.are_memtables_full() && groups[replica].unflushed.bytes() > 0;
+        let takes_room = self.plan.are_memtables_full() && groups[replica].unflushed().bytes() > 0;
         if self.is_under_way(replica) || groups[replica].has_stopped() {
             0
         } else {
@@ -222,7 +222,7 @@ impl<D: Disk> Checkpoints<D> {
         let facts = log_facts(log);
         self.review_at_bytes = facts.written_bytes + turn.settings.snapshot_after_bytes / REVIEWS_PER_ROUND;
         turn.pacer.set_shares(self.plan.lag(facts).shares());
-        if self.plan.lag(facts).is_crowded {
+        if self.plan.lag(facts).is_near_cap {
             self.paused_until = Time(0);
         }
         if turn.is_stopping {
@@ -233,7 +233,7 @@ impl<D: Disk> Checkpoints<D> {
         self.plan_compactions(turn, groups, log.is_disk_full());
         self.relieve_full_followers(turn, groups);
         self.plan_by_work(turn, groups);
-        if self.plan.is_crowded(facts) {
+        if self.plan.is_near_cap(facts) {
             let pinning = log.pinning(PINNING_MAX).into_iter().filter_map(|group| groups.number_of(group));
             let first: Vec<usize> = pinning.filter(|replica| self.unflushed(groups, *replica) > 0).collect();
             count_due(turn, groups, first.iter().copied().filter(|replica| !self.plan.has(*replica)));
@@ -280,9 +280,9 @@ impl<D: Disk> Checkpoints<D> {
             }
             let replica = &groups[number];
             let (seen, files) =
-                ((replica.raft.applied_index(), replica.hidden_bytes), self.files_of(groups, number));
-            if replica.dataset.is_weighed {
-                files.note_live(replica.dataset.bytes, seen.1);
+                ((replica.raft.applied_index(), replica.hidden_bytes()), self.files_of(groups, number));
+            if replica.dataset().is_weighed {
+                files.note_live(replica.dataset().bytes, seen.1);
             }
             files.review(turn.now, seen, is_disk_full, free_bytes, turn.settings.options.reclaim_after);
             if files.is_due
@@ -303,8 +303,8 @@ impl<D: Disk> Checkpoints<D> {
     /// which is restarted again and again comes further each time.
     fn plan_by_work(&mut self, turn: &Turn, groups: &Groups) {
         let waiting = groups.numbers().filter(|number| !self.is_under_way(*number));
-        let unflushed =
-            waiting.map(|number| (number, groups[number].unflushed.work(), groups[number].unflushed.bytes()));
+        let unflushed = waiting
+            .map(|number| (number, groups[number].unflushed().work(), groups[number].unflushed().bytes()));
         let due = self.with_unflushed(
             groups,
             due_by_work(unflushed).into_iter().filter(|number| !self.plan.has(*number)),
@@ -316,7 +316,7 @@ impl<D: Disk> Checkpoints<D> {
     /// Cuts the logs that a follower with a full disk cannot take. It is sent the checkpoint instead, which
     /// is without the keys that were deleted meanwhile.
     fn relieve_full_followers(&mut self, turn: &Turn, groups: &Groups) {
-        let behind = || groups.numbers().filter(|replica| groups[*replica].room.has_full_follower);
+        let behind = || groups.numbers().filter(|replica| groups[*replica].room().has_full_follower);
         if behind().next().is_none() {
             self.relieve_at = Time::NEVER;
         } else if turn.now >= self.relieve_at {
@@ -330,9 +330,8 @@ impl<D: Disk> Checkpoints<D> {
     /// Whether a flush of the replica can begin and has work: entries to cover, or files to compact.
     fn may_flush(&self, groups: &Groups, replica: usize) -> bool {
         let is_due = self.group_files.get(replica).is_some_and(|files| files.is_due);
-        let has_work = self.unflushed(groups, replica) > 0
-            || is_due && !self.is_under_way(replica) && !groups[replica].has_stopped();
-        has_work && !groups.follows_retired(replica)
+        self.unflushed(groups, replica) > 0
+            || is_due && !self.is_under_way(replica) && !groups[replica].has_stopped()
     }
 
     /// Takes a measurement of the disk, and tells the log what follows from it.
@@ -344,7 +343,7 @@ impl<D: Disk> Checkpoints<D> {
         free_bytes: Option<u64>,
     ) {
         let size =
-            |number| self.files_of(groups, number).bytes + file_bytes_of(groups[number].unflushed.bytes());
+            |number| self.files_of(groups, number).bytes + file_bytes_of(groups[number].unflushed().bytes());
         let mut needs = Needs {
             largest_group_bytes: groups.numbers().map(size).max().unwrap_or(0),
             entries_bytes: log.stats().live_bytes,
@@ -386,7 +385,7 @@ impl<D: Disk> Checkpoints<D> {
     /// Adds up the memtables. While they are full nothing is applied, and committed entries wait in the log.
     fn measure_memtables(&mut self, groups: &mut Groups) {
         self.applied_bytes = 0;
-        if !self.plan.set_unflushed(groups.iter().map(|replica| replica.unflushed.bytes()).sum()) {
+        if !self.plan.set_unflushed(groups.iter().map(|replica| replica.unflushed().bytes()).sum()) {
             return;
         }
         runtime::mark!("save.holds_applying");
@@ -487,7 +486,7 @@ impl<D: Disk> Checkpoints<D> {
             Merges::Fewest
         } else if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
             Merges::All
-        } else if self.space.holds(turn.now, files.bytes + file_bytes_of(replica.unflushed.bytes())) {
+        } else if self.space.holds(turn.now, files.bytes + file_bytes_of(replica.unflushed().bytes())) {
             Merges::BySize
         } else {
             Merges::Fewest
@@ -496,13 +495,13 @@ impl<D: Disk> Checkpoints<D> {
         let spec = BuildSpec {
             store: turn.settings.store,
             shard: u32::from(turn.shard),
-            membership: replica.config.encode(),
+            membership: replica.config().encode(),
         };
         let Some(flush) = replica.machine.begin_flush(&self.files.loader, slot) else {
             groups.mark_dirty(number); // the replica has stopped
             return true;
         };
-        replica.unflushed.begin_flush();
+        replica.unflushed_mut().begin_flush();
         self.flushing.push_back(number);
         self.flush_began = turn.now;
         count_milestone(turn, Milestone::Frozen, replica.group, id);
@@ -582,9 +581,9 @@ impl<D: Disk> Checkpoints<D> {
                     Merges::Fewest if error.is_disk_full() => self.space.note_failure(turn.now),
                     Merges::BySize | Merges::Fewest => {}
                 }
-                let Replica { group, unflushed, machine, .. } = &mut groups[replica];
+                groups[replica].unflushed_mut().flush_failed();
+                let Replica { group, machine, .. } = &mut groups[replica];
                 tracing::warn!(%group, %error, "a save failed; the log is kept, and the save tried again");
-                unflushed.flush_failed();
                 let is_file_lost = matches!(error, FlushError::Below(_));
                 runtime::mark!("save.below_lost", is_file_lost);
                 machine.end_flush(if is_file_lost { FlushEnd::FilesLost } else { FlushEnd::Failed });
@@ -607,7 +606,7 @@ impl<D: Disk> Checkpoints<D> {
         if self.built.is_empty() {
             return;
         }
-        let is_crowded = self.plan.is_crowded(log_facts(log));
+        let is_near_cap = self.plan.is_near_cap(log_facts(log));
         for built in std::mem::take(&mut self.built) {
             let (id, replica) = (built.manifest.id, &groups[built.replica]);
             let may_wait = self
@@ -619,7 +618,7 @@ impl<D: Disk> Checkpoints<D> {
                 runtime::mark!("save.overtaken");
                 drop(built); // a peer's newer snapshot was installed meanwhile
                 self.files.delete_unused();
-            } else if !is_crowded && may_wait && followers_need(turn, replica, id.index) {
+            } else if !is_near_cap && may_wait && followers_need(turn, replica, id.index) {
                 runtime::mark!("save.waits_for_followers");
                 self.built.push(built);
             } else {
@@ -690,7 +689,7 @@ impl<D: Disk> Checkpoints<D> {
                 count_milestone(turn, Milestone::Published, group, id);
                 groups[replica].raft.compact(id.index);
                 count_milestone(turn, Milestone::Shortened, group, id);
-                groups[replica].unflushed.flushed();
+                groups[replica].unflushed_mut().flushed();
                 runtime::mark!("save.replaced", is_replaced);
                 if !is_replaced || runtime::mutant!("save.replaced_machine_serves") {
                     groups[replica].machine.end_flush(FlushEnd::Kept(served));
@@ -768,7 +767,7 @@ fn followers_need(turn: &Turn, replica: &Replica, index: Index) -> bool {
     };
     replica.leads()
         && !replica.needs_checkpoint()
-        && !replica.room.has_full_follower
+        && !replica.room().has_full_follower
         && replica.raft.status().followers.iter().any(needs)
 }
 

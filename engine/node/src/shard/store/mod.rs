@@ -176,14 +176,16 @@ impl<D: Disk> Store<D> {
         if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed)
             || groups.table().placing.is_placed()
         {
-            for replica in groups.iter() {
-                let (dataset, folder) = (replica.dataset, self.checkpoints.files().folder());
-                let files = (!dataset.is_weighed).then(|| folder.manifest(replica.group)).flatten();
-                let own = dataset.bytes.max(files.map_or(0, |files| files.bytes()));
-                turn.directory.groups.publish_bytes(
-                    replica.group,
-                    replica.router.guest().map_or(own, |guest| guest.bulletin.bytes),
-                );
+            for (group, router) in groups.routers() {
+                let own = || {
+                    let dataset = groups[groups.number_of(group)?].dataset();
+                    let files = (!dataset.is_weighed)
+                        .then(|| self.checkpoints.files().folder().manifest(group))
+                        .flatten();
+                    Some(dataset.bytes.max(files.map_or(0, |files| files.bytes())))
+                };
+                let bytes = router.guest().map(|guest| guest.bulletin.bytes).or_else(own);
+                turn.directory.groups.publish_bytes(group, bytes.unwrap_or(0));
             }
         }
     }
@@ -262,7 +264,7 @@ impl<D: Disk> Store<D> {
 
     fn resume(&mut self, groups: &mut Groups, replicas: Vec<usize>) {
         for replica in replicas {
-            groups[replica].needs_blocks = false;
+            groups[replica].blocks_are_loaded();
             groups.mark_dirty(replica);
             self.checkpoints.resume_maintenance(groups, replica);
         }

@@ -102,14 +102,14 @@ impl CheckpointPlan {
     }
 
     /// Whether the log is full or over half its cap, or the memtables are full.
-    pub(super) fn is_crowded(&self, log: LogFacts) -> bool {
+    pub(super) fn is_near_cap(&self, log: LogFacts) -> bool {
         log.is_full || log.live_bytes > self.cap_bytes / 2 || self.are_memtables_full()
     }
 
     /// How far the checkpoints lag the log.
     pub(super) fn lag(&self, log: LogFacts) -> Lag {
         let bytes = self.grown_bytes(log);
-        Lag { bytes, rounds: bytes / self.after_bytes.max(1), is_crowded: self.is_crowded(log) }
+        Lag { bytes, rounds: bytes / self.after_bytes.max(1), is_near_cap: self.is_near_cap(log) }
     }
 
     /// Whether a round is due. It waits for the queued replicas, but in a full log not for those that have failed.
@@ -222,7 +222,7 @@ mod tests {
         let slices = [1999, 2000, 3000, 4000, 5000, 9000];
         let slices = slices.map(|bytes| plan.lag(facts(bytes, bytes)).slices_per_turn());
         assert_eq!(slices, [None, Some(1), Some(4), Some(16), Some(32), Some(128)]);
-        assert_eq!(plan.lag(facts(1500, 50_001)).slices_per_turn(), Some(128), "the log is crowded");
+        assert_eq!(plan.lag(facts(1500, 50_001)).slices_per_turn(), Some(128), "the log is near_cap");
         assert!(!plan.wants_round(facts(5000, 5000)), "one round at a time");
         assert_eq!(drain(&mut plan), [1, 3, 0, 2]);
         assert!(plan.wants_round(facts(2000, 2000)) && !plan.wants_round(facts(1999, 1999)));
@@ -249,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn a_crowded_log_puts_the_groups_that_pin_it_first() {
+    fn a_log_near_its_cap_puts_the_groups_that_pin_it_first() {
         let mut plan = CheckpointPlan::new(1000, u64::MAX, 10_000, facts(0, 0));
-        assert!(!plan.is_crowded(facts(0, 5000)) && plan.is_crowded(facts(0, 5001)));
+        assert!(!plan.is_near_cap(facts(0, 5000)) && plan.is_near_cap(facts(0, 5001)));
         plan.begin_round(facts(1000, 0), [(0, 3), (1, 2), (2, 1)].into_iter());
         plan.put_first(&[2, 7]);
         assert_eq!(drain(&mut plan), [2, 7, 0, 1], "no replica stands there twice");
@@ -261,7 +261,7 @@ mod tests {
     fn a_full_log_wants_a_round_however_little_is_in_it() {
         let plan = CheckpointPlan::new(1000, u64::MAX, 100_000, facts(0, 0));
         let full = LogFacts { is_full: true, ..facts(10, 10) };
-        assert!(plan.wants_round(full) && plan.is_crowded(full) && !plan.wants_round(facts(10, 10)));
+        assert!(plan.wants_round(full) && plan.is_near_cap(full) && !plan.wants_round(facts(10, 10)));
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl Decision<'_, '_> {
                 for [name, text] in scripts {
                     let is_known = name_of(name).is_some_and(|sha| {
                         self.keys.scripts().get(&sha).is_some()
-                            || !text.is_empty() && self.load_script(text, true).is_ok()
+                            || sha_of(text) == sha && self.load_script(text, true).is_ok()
                     });
                     reply::integer(out, i64::from(is_known));
                 }

@@ -51,7 +51,7 @@ pub(crate) mod op {
     pub const SHIFT: u8 = 16;
     pub const PRUNE: u8 = 17;
     pub const STAGE: u8 = 18;
-    /// A [step](crate::spanning::Step), which is no command.
+    /// A [step](crate::cross_group::Step), which is no command.
     pub const STEP: u8 = 19;
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;

@@ -88,7 +88,9 @@ impl Clients {
             match client.suspended {
                 _ if client.session.follow(self.view.setup()) => {}
                 // A client that is changing the setup gets its reply first.
-                Some((_, Suspension::ChangingSetup | Suspension::AwaitingSetup(_))) => client.closing = true,
+                Some((_, Suspension::ChangingSetup | Suspension::AwaitingSetup(_))) => {
+                    client.close_after_replies()
+                }
                 _ => self.close(index, actions),
             }
         }

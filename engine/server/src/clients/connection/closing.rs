@@ -49,13 +49,13 @@ impl Service {
     /// Whether a refusal of this client's command is withheld. A request's deadline may pass before the node counts as
     /// alone, and again before its groups have leaders.
     pub(crate) fn withholds_from(self, client: &Connection) -> bool {
-        client.is_dismissed || self.closes && self.contact != Contact::Steady && !is_tool(client)
+        client.is_dismissed() || self.closes && self.contact != Contact::Steady && !is_tool(client)
     }
 }
 
 /// Whether the client is an operator's tool, which must work at a node that is alone.
 pub(crate) fn is_tool(client: &Connection) -> bool {
-    client.session.last_command.starts_with("ringraft")
+    client.session.planned.is_some_and(|(row, _)| row.is_for_tools())
 }
 
 /// Whether the client waits for messages or invalidations, and would not notice that none come.
@@ -117,7 +117,7 @@ impl Clients {
     pub(crate) fn dismiss(&mut self, is_selected: impl Fn(&Connection) -> bool) {
         for index in self.connections.indexes() {
             let client = self.connections.get_mut(index);
-            let Some(client) = client.filter(|client| !client.is_dismissed && is_selected(client)) else {
+            let Some(client) = client.filter(|client| !client.is_dismissed() && is_selected(client)) else {
                 continue;
             };
             client.dismiss();
@@ -147,7 +147,7 @@ impl Clients {
             STOPPING.clone_into(&mut self.scratch);
             *plan = Plan::Done;
         }
-        client.is_dismissed
+        client.is_dismissed()
     }
 
     /// Gives workers no further job, and returns the time that they need for the last one. Celery drops a job that it has just

@@ -51,7 +51,7 @@ impl InputLimits {
     #[inline]
     pub(crate) fn enforce(&self, client: &mut Connection, shard: Usage) {
         let input_bytes = client.input.len() + client.session.queued_bytes();
-        if input_bytes <= INPUT_BYTES_ALLOWED.min(self.connection_bytes) || client.closing {
+        if input_bytes <= INPUT_BYTES_ALLOWED.min(self.connection_bytes) || client.is_closing() {
             return;
         }
         let all_bytes = shard.input_bytes - client.counted.input_bytes + input_bytes;

@@ -7,8 +7,10 @@ pub(super) mod errors;
 pub(super) mod ids;
 pub(super) mod input;
 pub(super) mod limits;
+pub(super) mod pace;
 pub(super) mod relocation;
 pub(super) mod replies;
+mod sending;
 pub(super) mod speculative;
 pub(super) mod spreading;
 pub(super) mod table;
@@ -27,18 +29,16 @@ use errors::REFUSED;
 use input::InputBuffer;
 use node::base::io::Action;
 use node::request::{Form, ReplyTo};
-use node::shard::answers::SPECULATIVE_BYTES_MAX;
-use redis::{Broadcast, Gather, Login, Request, Session};
+use pace::Pace;
+use redis::{Broadcast, Login, Request, Session};
 use replies::ReplyQueue;
+use sending::Sender;
 use speculative::{Repetition, SpeculativeReads};
 use timings::Timings;
 use watches::Watches;
 
-/// Unanswered requests of one connection, at most. Further commands wait in its input.
-pub(crate) const UNANSWERED_REQUESTS_MAX: usize = 1024;
-
 /// Bytes of a connection's large unanswered requests, at most; the last request may exceed it. So a
-/// connection is read no faster than its requests can be passed on.
+/// connection is read no faster than its requests can be forwarded.
 pub(crate) const UNANSWERED_BYTES_MAX: usize = 4 << 20;
 
 /// Requests of this size or more are counted by their bytes. Smaller ones are bounded by their number.
@@ -56,60 +56,8 @@ const UNAUTHENTICATED_INPUT_BYTES: usize = 64 << 10;
 /// How long a client may take to log in.
 const LOGIN_US: u64 = 30_000_000;
 
-/// A client that has read none of its replies for this long is stalled, and is read on up to a larger limit.
-/// It may send its whole pipeline before it reads, and then both sides would wait for ever.
-const STALLED_US: u64 = 300_000;
-
-/// A client that has read none of its replies for this long is disconnected.
-const STUCK_US: u64 = 30_000_000;
-
-/// How often the progress of a send is measured.
-const MEASURE_INTERVAL_US: u64 = 2_000_000;
-
-/// The same interval at the start of a send, and while the connection has no room for commands.
-const MEASURE_SOON_US: u64 = 100_000;
-
-/// How long a connection is still read after its last reply. Closing with unread input sends a reset, which
-/// may overtake the error that says why it ends.
-const LINGER_US: u64 = 30_000_000;
-
 /// A client with more bytes of unread messages than this gets no further message and is disconnected.
 const UNREAD_MESSAGES_MAX: usize = 32 << 20;
-
-/// A reply buffer larger than this is not kept for reuse: it held one large reply.
-const SPARE_BYTES_MAX: usize = 64 << 10;
-
-/// The window of a new connection; it grows by one with every answer. It starts small, so that a client that
-/// asks for a thousand large values is slowed down after the first few.
-pub(crate) const INITIAL_WINDOW: usize = 64;
-
-/// Expected bytes of the answers to a connection's unanswered requests, at most, judged by recent answers.
-const EXPECTED_BYTES_MAX: usize = 4 << 20;
-
-/// Limits the unanswered requests of a connection by the size of its recent answers. It is a guess that keeps the
-/// usual case small; the bound is in `speculative.rs`.
-struct Pace {
-    window: usize,
-    /// The size of the largest recent answer. It decays with every answer.
-    large_bytes: usize,
-}
-
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { window: INITIAL_WINDOW, large_bytes: 0 }
-    }
-}
-
-impl Pace {
-    fn on_answer(&mut self, bytes: usize) {
-        self.window = (self.window + 1).min(UNANSWERED_REQUESTS_MAX);
-        self.large_bytes = (self.large_bytes - self.large_bytes / 8).max(bytes);
-    }
-
-    fn unanswered_max(&self) -> usize {
-        self.window.min(EXPECTED_BYTES_MAX / self.large_bytes.max(1)).max(1)
-    }
-}
 
 /// The groups that a client has written to, for WAIT: one bit for each group id modulo 64.
 #[derive(Clone, Copy, Default)]
@@ -123,22 +71,13 @@ impl WrittenGroups {
     }
 
     pub(crate) fn note_group(&mut self, group: GroupId) {
-        self.0 |= if group == redis::spanning::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
+        self.0 |= if group == redis::cross_group::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
     }
 
     /// The written groups among `all`, and the groups that share a bit with one.
     pub(crate) fn groups(self, all: impl Iterator<Item = GroupId>) -> impl Iterator<Item = GroupId> {
         all.filter(move |group| self.0 >> (group.0 % u64::BITS) & 1 == 1)
     }
-}
-
-/// The send in flight.
-struct Sending {
-    bytes: usize,
-    /// When the client was last seen to read.
-    progress: Time,
-    /// When its progress is measured next.
-    measure_at: Time,
 }
 
 /// The resources that one connection uses, or all connections of a shard.
@@ -194,6 +133,27 @@ pub(crate) enum Suspension {
     AwaitingSetup(Vec<u8>),
 }
 
+/// How near a connection is to its end. The stage never goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Serving,
+    /// It closes once all replies are sent, as after QUIT.
+    Closing,
+    /// The same after an error. It is still read, so that no reset overtakes the error.
+    Lingering,
+    /// The same because this node cannot serve it: see `closing.rs`.
+    Dismissed,
+}
+
+/// Whether a connection's socket is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reading {
+    On,
+    Paused,
+    /// The client has shut down its sending side. The connection closes once all its commands are answered.
+    Ended,
+}
+
 /// One client's connection. It is plain state: the shard's turn drives it.
 pub(crate) struct Connection {
     /// The multi-step command in progress, with its reply number.
@@ -230,10 +190,6 @@ pub(crate) struct Connection {
     outdated_before: u64,
     /// The reply behind its newest independent read, unless a read has been repeated since.
     independent_before: Option<u64>,
-    /// Replies that are put together from several answers, by reply number.
-    pub(crate) gathering: Vec<(u64, Gather)>,
-    /// The numbers of the replies that CLIENT REPLY has turned off.
-    unwanted: Vec<u64>,
     /// Its broadcasts, by reply number. Each waits until all earlier commands are answered.
     broadcasts: VecDeque<(u64, Broadcast)>,
     pub(crate) carried: Carried,
@@ -241,33 +197,16 @@ pub(crate) struct Connection {
     message_bytes: usize,
     /// It has left too many messages unread.
     has_message_overflow: bool,
-    /// Large unanswered requests: reply number and bytes.
-    large: Vec<(u64, usize)>,
     /// Replies ready to be sent.
     pub(crate) out: Vec<u8>,
-    sending: Option<Sending>,
-    /// Bytes that the client had read since it connected, at the last measurement.
-    taken: u64,
-    spare: Vec<u8>,
-    spare_parts: Vec<Part>,
+    sender: Sender,
+    reading: Reading,
+    stage: Stage,
     pace: Pace,
     /// Its share of the shard's total, as of its last flush.
     pub(crate) counted: Usage,
-    reading: bool,
-    /// It has no room for commands and has read none of its replies for [`STALLED_US`].
-    is_stalled: bool,
-    /// It closes once all replies are sent: after QUIT or a fatal error.
-    pub(crate) closing: bool,
-    /// It closes because this node cannot serve it: see `closing.rs`.
-    pub(crate) is_dismissed: bool,
     /// Its input is not valid RESP. The error is sent after the earlier replies.
     pub(crate) protocol_error: Option<net::resp::ProtocolError>,
-    /// It is still read while it closes: see [`LINGER_US`].
-    pub(crate) lingers: bool,
-    /// When the sending side was shut down.
-    finished: Option<Time>,
-    /// The client has shut down its sending side. The connection closes once all its commands are answered.
-    pub(crate) ended: bool,
     /// It is in the list of connections to flush.
     pub(crate) touched: bool,
 }
@@ -297,28 +236,17 @@ impl Connection {
             affinity: Default::default(),
             outdated_before: 0,
             independent_before: None,
-            gathering: Vec::new(),
-            unwanted: Vec::new(),
             broadcasts: VecDeque::new(),
             carried: Carried::default(),
             message_bytes: 0,
             has_message_overflow: false,
-            large: Vec::new(),
             out: Vec::new(),
-            sending: None,
-            taken: 0,
-            spare: Vec::new(),
-            spare_parts: Vec::new(),
+            sender: Sender::default(),
+            reading: Reading::On,
+            stage: Stage::Serving,
             pace: Pace::default(),
             counted: Usage::default(),
-            reading: true,
-            is_stalled: false,
-            closing: false,
-            is_dismissed: false,
             protocol_error: None,
-            lingers: false,
-            finished: None,
-            ended: false,
             touched: false,
         }
     }
@@ -342,7 +270,7 @@ impl Connection {
             self.outdated_before = self.replies.next();
         }
         if self.written.0 != 0 {
-            self.written.note_group(redis::spanning::ACROSS);
+            self.written.note_group(redis::cross_group::ACROSS);
         }
     }
 
@@ -371,7 +299,7 @@ impl Connection {
         if self.speculative.is_open() {
             (self.awaits_reads, self.mixes_commands) = (true, true);
         } else {
-            self.pace.window = self.replies.len().max(1);
+            self.pace.narrow(self.replies.len());
         }
         self.rewind(start);
     }
@@ -379,14 +307,13 @@ impl Connection {
     /// Whether its next read may be speculative. Its answer must be likely to be short, and a repetition must not
     /// overtake the invalidation of its key.
     pub(crate) fn may_read_speculatively(&self) -> bool {
-        self.pace.large_bytes <= SPECULATIVE_BYTES_MAX && self.session.tracking.is_none()
+        self.pace.expects_short() && self.session.tracking.is_none()
     }
 
     /// Notes the answer to a speculative read. Returns whether it counts: if not, the read is repeated.
     pub(crate) fn on_speculative_answer(&mut self, reply: u64, is_too_long: bool) -> bool {
         if is_too_long {
-            let large_bytes = self.pace.large_bytes.max(SPECULATIVE_BYTES_MAX + 1);
-            self.pace = Pace { large_bytes, ..Pace::default() };
+            self.pace.on_too_long();
         }
         self.speculative.on_answer(reply, is_too_long)
     }
@@ -437,20 +364,46 @@ impl Connection {
     /// Sends only this error and closes, without reading anything.
     pub(crate) fn reject(&mut self, error: &[u8]) {
         self.out.extend_from_slice(error);
-        (self.reading, self.closing) = (false, true);
+        (self.reading, self.stage) = (Reading::Paused, Stage::Closing);
     }
 
     /// Sends this error after all earlier replies and closes. Unparsed and later input is discarded.
     pub(crate) fn end_with(&mut self, error: &[u8]) {
         self.replies.push(error, &mut self.out);
-        (self.closing, self.lingers) = (true, true);
+        self.stage = self.stage.max(Stage::Lingering);
         self.input = InputBuffer::default();
     }
 
     /// Takes no further command, and closes after the replies to the earlier ones.
     pub(crate) fn dismiss(&mut self) {
-        (self.is_dismissed, self.closing, self.lingers) = (true, true, true);
+        self.stage = Stage::Dismissed;
         self.input = InputBuffer::default();
+    }
+
+    /// Takes no further command, and closes as soon as the replies are sent.
+    pub(crate) fn close_after_replies(&mut self) {
+        self.stage = self.stage.max(Stage::Closing);
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.stage >= Stage::Closing
+    }
+
+    pub(crate) fn lingers(&self) -> bool {
+        self.stage >= Stage::Lingering
+    }
+
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.stage == Stage::Dismissed
+    }
+
+    /// Notes that the client sends no more.
+    pub(crate) fn on_ended(&mut self) {
+        self.reading = Reading::Ended;
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.reading == Reading::Ended
     }
 
     /// Withholds the refusal that would fill `reply`, and dismisses the client.
@@ -460,7 +413,7 @@ impl Connection {
 
     /// The same for any error. The client sees it only if a later command has an answer.
     pub(crate) fn withhold_error(&mut self, reply: u64, error: &'static [u8]) {
-        self.replies.withhold(reply, if self.unwanted.contains(&reply) { b"" } else { error });
+        self.replies.withhold(reply, error);
         self.dismiss();
     }
 
@@ -478,8 +431,7 @@ impl Connection {
 
     /// Bytes of replies that are queued, ready or being sent.
     pub(crate) fn unread_bytes(&self) -> usize {
-        let sending = self.sending.as_ref().map_or(0, |sending| sending.bytes);
-        self.out.len() + self.replies.waiting_bytes() + self.carried.bytes() + sending
+        self.out.len() + self.replies.waiting_bytes() + self.carried.bytes() + self.sender.bytes()
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -489,19 +441,17 @@ impl Connection {
             0
         };
         Usage {
-            unread_bytes: self.unread_bytes()
-                + self.gathering.iter().map(|(_, parts)| parts.bytes()).sum::<usize>(),
+            unread_bytes: self.unread_bytes() + self.replies.gathered_bytes(),
             requests: self.replies.len(),
-            request_bytes: self.large.iter().map(|(_, bytes)| bytes).sum(),
+            request_bytes: self.replies.request_bytes(),
             input_bytes: self.input.len() + self.session.queued_bytes() + staged_bytes,
         }
     }
 
     /// How many more commands may be taken now.
     pub(crate) fn room(&self) -> Room {
-        let large_bytes: usize = self.large.iter().map(|(_, bytes)| bytes).sum();
-        let bytes = UNANSWERED_BYTES_MAX.saturating_sub(large_bytes);
-        if self.closing
+        let bytes = UNANSWERED_BYTES_MAX.saturating_sub(self.replies.request_bytes());
+        if self.is_closing()
             || self.is_paused
             || self.awaits_reads && self.speculative.is_open()
             || self.speculative.is_repeating()
@@ -527,37 +477,17 @@ impl Connection {
 
     /// Reserves the reply to a request of `bytes` bytes and returns its number.
     pub(crate) fn reserve_reply(&mut self, bytes: usize) -> u64 {
-        let reply = self.replies.reserve();
-        if bytes >= LARGE_REQUEST_BYTES {
-            self.large.push((reply, bytes));
-        }
-        reply
-    }
-
-    /// Has the reply to the newest command discarded when it comes.
-    pub(crate) fn drop_last_reply(&mut self) {
-        self.unwanted.extend(self.replies.last_open());
+        self.replies.reserve_large(if bytes >= LARGE_REQUEST_BYTES { bytes } else { 0 })
     }
 
     /// Fills a reserved reply with the bytes that `write` appends.
     pub(crate) fn fill(&mut self, reply: u64, write: impl FnOnce(&mut Vec<u8>)) {
-        if let Some(place) = self.unwanted.iter().position(|unwanted| *unwanted == reply) {
-            self.unwanted.swap_remove(place);
-            self.replies.fill_with(reply, &mut self.out, |_| {});
-        } else {
-            self.replies.fill_with(reply, &mut self.out, write);
-        }
-        if !self.large.is_empty() {
-            self.large.retain(|(of, _)| *of != reply);
-        }
+        self.replies.fill_with(reply, &mut self.out, write);
     }
 
     /// Fills a reserved reply with a long one.
     pub(crate) fn fill_long(&mut self, reply: u64, long: LongReply) {
-        if !self.unwanted.contains(&reply) {
-            self.replies.fill_long(reply, long);
-        }
-        self.fill(reply, |_| {});
+        self.replies.fill_long(reply, long, &mut self.out);
     }
 
     /// Queues a broadcast whose answer fills `reply`.
@@ -570,7 +500,7 @@ impl Connection {
     pub(crate) fn next_broadcast(&mut self, holds_messages: bool) -> Option<(u64, Broadcast)> {
         let (reply, broadcast) = self.broadcasts.front()?;
         let is_held = holds_messages && matches!(broadcast, Broadcast::Publish { .. });
-        if *reply > self.replies.first() || is_held && !self.is_dismissed {
+        if *reply > self.replies.first() || is_held && !self.is_dismissed() {
             return None;
         }
         let (reply, broadcast) = self.broadcasts.pop_front()?;
@@ -583,7 +513,7 @@ impl Connection {
 
     /// Queues a message that no command asked for, after all pending replies but that of a parked command.
     pub(crate) fn push_message(&mut self, message: &[u8]) {
-        if self.is_dismissed {
+        if self.is_dismissed() {
             return;
         }
         self.message_bytes = self.message_bytes.min(self.unread_bytes());
@@ -601,90 +531,64 @@ impl Connection {
 
     /// Makes the next slice of a long reply ready, once all earlier bytes are sent.
     pub(crate) fn take_slice(&mut self) {
-        if self.sending.is_none() && self.out.is_empty() {
+        if self.sender.is_idle() && self.out.is_empty() {
             self.replies.take_slice(&mut self.out);
         }
     }
 
     /// Sends the ready replies, one send at a time, and pauses or resumes reading.
     pub(crate) fn flush(&mut self, now: Time, actions: &mut Vec<Action>) {
-        if self.sending.is_none() && !self.out.is_empty() {
-            let out = std::mem::replace(&mut self.out, std::mem::take(&mut self.spare));
-            let measure_at = Time(now.0 + MEASURE_SOON_US);
-            self.sending = Some(Sending { bytes: out.len(), progress: now, measure_at });
-            let mut parts = std::mem::take(&mut self.spare_parts);
-            parts.push(Part::Bytes(out));
-            actions.push(Action::Send { socket: self.socket, parts });
-        }
+        self.sender.send(now, self.socket, &mut self.out, actions);
         let input_bytes =
             if self.session.login == Login::Missing { UNAUTHENTICATED_INPUT_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
         // A suspended client is read, so that its leaving is noticed.
-        let read = self.lingers
-            || self.is_stalled
+        let read = self.lingers()
+            || self.sender.is_stalled()
             || (self.has_room() || self.suspended.is_some() || self.is_paused) && waits_for_more;
-        if read != self.reading && (!self.closing || self.lingers) && !self.ended {
-            self.reading = read;
+        if read != (self.reading == Reading::On)
+            && (!self.is_closing() || self.lingers())
+            && !self.has_ended()
+        {
+            self.reading = if read { Reading::On } else { Reading::Paused };
             let socket = self.socket;
             actions.push(if read { Action::Receive { socket } } else { Action::Pause { socket } });
         }
     }
 
-    /// Ends the send in flight and keeps its buffers for the next.
-    pub(crate) fn on_sent(&mut self, mut parts: Vec<Part>) {
-        (self.sending, self.is_stalled) = (None, false);
+    pub(crate) fn on_sent(&mut self, parts: Vec<Part>) {
+        self.sender.on_sent(parts);
         self.message_bytes = self.message_bytes.min(self.unread_bytes());
-        if let Some(Part::Bytes(mut bytes)) = parts.pop()
-            && bytes.capacity() <= SPARE_BYTES_MAX
-            && self.spare.capacity() == 0
-        {
-            bytes.clear();
-            self.spare = bytes;
-        }
-        parts.clear();
-        self.spare_parts = parts;
     }
 
-    /// Records that the client has read `taken` bytes since it connected.
     pub(crate) fn on_taken(&mut self, now: Time, taken: u64) {
-        if taken > self.taken {
-            self.taken = taken;
-            if let Some(sending) = &mut self.sending {
-                sending.progress = now;
-            }
-        }
+        self.sender.on_taken(now, taken);
     }
 
     /// Has the send measured if that is due. Returns true if the connection needs a flush.
     pub(crate) fn tick(&mut self, now: Time, actions: &mut Vec<Action>) -> bool {
         self.timings.trim();
         self.mixes_commands = false;
-        let is_full = !self.has_room() && !self.closing;
-        let Some(sending) = &mut self.sending else { return false };
-        if now >= sending.measure_at {
-            sending.measure_at = Time(now.0 + if is_full { MEASURE_SOON_US } else { MEASURE_INTERVAL_US });
-            actions.push(Action::Measure { socket: self.socket });
-        }
-        let is_stalled = is_full && now.0.saturating_sub(sending.progress.0) >= STALLED_US;
-        is_stalled != std::mem::replace(&mut self.is_stalled, is_stalled)
+        let is_full = !self.has_room() && !self.is_closing();
+        self.sender.tick(now, self.socket, is_full, actions)
     }
 
     /// Whether all replies are sent.
     pub(crate) fn has_sent_all(&self) -> bool {
-        self.sending.is_none() && self.out.is_empty() && self.replies.is_empty()
+        self.sender.is_idle() && self.out.is_empty() && self.replies.is_empty()
     }
 
     /// Whether all replies are sent and the connection is to close.
     pub(crate) fn is_done(&self) -> bool {
-        let asked_all = self.ended && (!self.input.is_ready() || self.is_paused);
-        (self.closing || asked_all) && self.has_sent_all()
+        let asked_all = self.has_ended() && (!self.input.is_ready() || self.is_paused);
+        (self.is_closing() || asked_all) && self.has_sent_all()
     }
 
     /// Whether it is still unauthenticated after [`LOGIN_US`].
     pub(crate) fn is_login_overdue(&self, now: Time) -> bool {
         self.session.login == Login::Missing
             && !self.session.is_sentinel
-            && !self.closing
+            && !self.is_closing()
             && now.0.saturating_sub(self.connected_at.0) > LOGIN_US
     }
 
@@ -698,26 +602,16 @@ impl Connection {
         now.saturating_sub(self.activity.1)
     }
 
-    /// Shuts down the sending side, once. Reading goes on until the client leaves.
     pub(crate) fn finish(&mut self, now: Time, actions: &mut Vec<Action>) {
-        if self.finished.is_none() {
-            self.finished = Some(now);
-            actions.push(Action::Finish { socket: self.socket });
-        }
+        self.sender.finish(now, self.socket, actions);
     }
 
     /// The reason to disconnect the client, if it does not read or does not leave.
     pub(crate) fn disconnect_reason(&self, now: Time) -> Option<&'static str> {
-        let since = |time: Time, max: u64| now.0.saturating_sub(time.0) > max;
         if self.has_message_overflow {
             return Some("more than 32 MiB of messages are unread");
         }
-        if self.sending.as_ref().is_some_and(|sending| since(sending.progress, STUCK_US)) {
-            return Some("it has taken nothing of its replies for 30 s");
-        }
-        self.finished
-            .filter(|at| since(*at, LINGER_US))
-            .map(|_| "it goes on though it was told why it is closed")
+        self.sender.disconnect_reason(now)
     }
 }
 
@@ -725,6 +619,7 @@ impl Connection {
 mod tests {
     use std::time::Duration;
 
+    use super::sending::STALLED_US;
     use super::*;
 
     /// A connection with a waiting command, and a reply in flight that leaves no room for it.
@@ -769,15 +664,18 @@ mod tests {
     #[test]
     fn a_stalled_client_is_read_on() {
         let mut client = blocked(Time(0));
-        assert!(!client.reading && !client.can_parse(), "its replies come first");
+        assert!(client.reading == Reading::Paused && !client.can_parse(), "its replies come first");
         let actions = pass(&mut client, Time(STALLED_US));
-        assert!(client.reading && actions.iter().any(|action| matches!(action, Action::Receive { .. })));
+        assert!(
+            client.reading == Reading::On
+                && actions.iter().any(|action| matches!(action, Action::Receive { .. }))
+        );
         client.on_taken(Time(STALLED_US + 1), 1);
         pass(&mut client, Time(STALLED_US + 100_000));
-        assert!(!client.reading, "it does read: what it sends may wait on its way");
+        assert!(client.reading == Reading::Paused, "it does read: what it sends may wait on its way");
         client.on_sent(Vec::new());
         client.flush(Time(STALLED_US + 200_000), &mut Vec::new());
-        assert!(client.reading && client.can_parse());
+        assert!(client.reading == Reading::On && client.can_parse());
     }
 
     #[test]

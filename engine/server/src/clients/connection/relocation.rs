@@ -9,7 +9,7 @@ use std::time::Duration;
 use node::directory::Directory;
 use raft::Time;
 use redis::Session;
-use redis::spanning::ACROSS;
+use redis::cross_group::ACROSS;
 use runtime::SocketId;
 
 use super::input::InputBuffer;
@@ -111,7 +111,7 @@ struct Belongings {
 impl Connection {
     /// Whether nothing but its [`Belongings`] is kept for it, once its replies are sent.
     fn can_relocate(&self) -> bool {
-        let is_ending = self.closing || self.ended || self.protocol_error.is_some();
+        let is_ending = self.is_closing() || self.has_ended() || self.protocol_error.is_some();
         self.session.is_plain()
             && self.suspended.is_none()
             && !self.affinity.is_pinned
@@ -237,7 +237,7 @@ impl Clients {
                 || client.carried.bytes() > 0
                 || client.watches.has_ended();
             match client.affinity.leaves_for.filter(|_| client.can_relocate() && !is_stopping) {
-                Some(_) if has_open || self.spanning.order.has_requests(socket) => {
+                Some(_) if has_open || self.cross_group.order.has_requests(socket) => {
                     self.relocation.leavers.push(socket)
                 }
                 Some(shard) => self.send_off(index, shard, actions),

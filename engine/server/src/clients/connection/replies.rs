@@ -1,8 +1,8 @@
-//! One connection's replies. They leave in the order of its commands, whatever the order of the answers.
+//! The table of one connection's open requests. Their replies leave in the order of its commands, whatever the order of the answers.
 
 use std::collections::VecDeque;
 
-use redis::LongReply;
+use redis::{Gather, LongReply};
 use smallvec::SmallVec;
 
 /// The bytes of a reply that waits for earlier ones. Most are short (`+OK`, an integer).
@@ -11,9 +11,38 @@ type Waiting = SmallVec<[u8; 32]>;
 /// The bytes of a long reply in one send.
 pub(crate) const SLICE_BYTES: usize = 1 << 20;
 
+/// A request that is not answered yet.
+#[derive(Default)]
+struct Open {
+    /// The answers so far, if its reply is made of several.
+    gather: Option<Box<Gather>>,
+    /// The bytes of a large request, else 0.
+    large_bytes: usize,
+    /// CLIENT REPLY has turned its reply off.
+    is_unwanted: bool,
+}
+
+/// The memory of the open requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct OpenBytes {
+    large: usize,
+    gathered: usize,
+}
+
+impl OpenBytes {
+    /// Takes a request out of the sums, and returns whether its reply is wanted.
+    #[inline]
+    fn end(&mut self, open: &Open) -> bool {
+        self.large -= open.large_bytes;
+        if let Some(gather) = &open.gather {
+            self.gathered -= gather.bytes();
+        }
+        !open.is_unwanted
+    }
+}
+
 enum Pending {
-    /// Reserved, not answered yet.
-    Open,
+    Open(Open),
     /// Answered, and waiting for an earlier reply.
     Ready(Waiting),
     /// Made by this node and waiting likewise. No group has done anything for it.
@@ -24,7 +53,18 @@ enum Pending {
     Long(Box<LongReply>),
 }
 
-/// The replies that cannot be sent yet.
+impl Pending {
+    /// The bytes that count as unread.
+    fn bytes(&self) -> usize {
+        match self {
+            Pending::Ready(reply) | Pending::Local(reply) => reply.len(),
+            Pending::Long(reply) => reply.bytes(),
+            Pending::Open(_) | Pending::Withheld(_) => 0,
+        }
+    }
+}
+
+/// The open requests, and the replies that wait behind them, by reply number.
 #[derive(Default)]
 pub(crate) struct ReplyQueue {
     /// The number of the front reply. Numbers never repeat on a connection.
@@ -32,13 +72,58 @@ pub(crate) struct ReplyQueue {
     pending: VecDeque<Pending>,
     /// Bytes of the answered replies. They count as unread.
     waiting_bytes: usize,
+    open_bytes: OpenBytes,
 }
 
 impl ReplyQueue {
     /// Reserves the next reply and returns its number.
     pub(crate) fn reserve(&mut self) -> u64 {
-        self.pending.push_back(Pending::Open);
-        self.first + self.pending.len() as u64 - 1
+        self.reserve_large(0)
+    }
+
+    /// The same for a request whose bytes count until it is answered.
+    #[inline]
+    pub(crate) fn reserve_large(&mut self, large_bytes: usize) -> u64 {
+        self.open_bytes.large += large_bytes;
+        self.pending.push_back(Pending::Open(Open { large_bytes, ..Open::default() }));
+        self.next() - 1
+    }
+
+    fn open(&mut self, number: u64) -> Option<(&mut Open, &mut OpenBytes)> {
+        let place = usize::try_from(number.checked_sub(self.first)?).ok()?;
+        let Pending::Open(open) = self.pending.get_mut(place)? else { return None };
+        Some((open, &mut self.open_bytes))
+    }
+
+    /// Has an open reply made of several answers, unless it is so already.
+    pub(crate) fn begin_gather(&mut self, number: u64, gather: Gather) {
+        if let Some((Open { gather: place @ None, .. }, bytes)) = self.open(number) {
+            bytes.gathered += gather.bytes();
+            *place = Some(Box::new(gather));
+        }
+    }
+
+    /// Changes the gathered answers of a reply. `None`: it has none.
+    pub(crate) fn with_gather<T>(&mut self, number: u64, change: impl FnOnce(&mut Gather) -> T) -> Option<T> {
+        let (open, bytes) = self.open(number)?;
+        let gather = open.gather.as_mut()?;
+        bytes.gathered -= gather.bytes();
+        let result = change(gather);
+        bytes.gathered += gather.bytes();
+        Some(result)
+    }
+
+    pub(crate) fn take_gather(&mut self, number: u64) -> Option<Box<Gather>> {
+        let (open, bytes) = self.open(number)?;
+        open.gather.take().inspect(|gather| bytes.gathered -= gather.bytes())
+    }
+
+    /// Replaces an open request by its answer. `answer` is told whether the reply is wanted.
+    fn answer(&mut self, number: u64, answer: impl FnOnce(bool) -> Pending) {
+        let Some(is_wanted) = self.open(number).map(|(open, bytes)| bytes.end(open)) else { return };
+        let answer = answer(is_wanted);
+        self.waiting_bytes += answer.bytes();
+        *self.find(number).expect("it was open") = answer;
     }
 
     /// The number of the reply that is to leave next.
@@ -49,7 +134,7 @@ impl ReplyQueue {
     /// Whether this reply is reserved and not answered yet.
     pub(crate) fn is_open(&self, number: u64) -> bool {
         let index = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
-        matches!(index.and_then(|index| self.pending.get(index)), Some(Pending::Open))
+        matches!(index.and_then(|index| self.pending.get(index)), Some(Pending::Open(_)))
     }
 
     /// The number that the next reply gets.
@@ -57,10 +142,11 @@ impl ReplyQueue {
         self.first + self.pending.len() as u64
     }
 
-    /// The number of the newest reply, if it is not answered yet.
-    pub(crate) fn last_open(&self) -> Option<u64> {
-        let is_open = matches!(self.pending.back(), Some(Pending::Open));
-        is_open.then(|| self.first + self.pending.len() as u64 - 1)
+    /// Has the reply to the newest command discarded when it comes.
+    pub(crate) fn drop_last(&mut self) {
+        if let Some(Pending::Open(open)) = self.pending.back_mut() {
+            open.is_unwanted = true;
+        }
     }
 
     /// Adds a reply that is known at once.
@@ -77,26 +163,24 @@ impl ReplyQueue {
     /// Fills a reply with the bytes that `write` appends, and moves the replies that can leave to `out`. An
     /// unknown or filled reply is ignored: a late answer may follow the error of its deadline.
     pub(crate) fn fill_with(&mut self, number: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(index) = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok()) else {
-            return;
-        };
-        match self.pending.get_mut(index) {
-            Some(open @ Pending::Open) if index > 0 => {
+        if number != self.first {
+            return self.answer(number, |is_wanted| {
                 let start = out.len();
-                write(out);
+                if is_wanted {
+                    write(out);
+                }
                 let reply = Waiting::from_slice(&out[start..]);
                 out.truncate(start);
-                self.waiting_bytes += reply.len();
-                *open = Pending::Ready(reply);
-            }
-            Some(Pending::Open) => {
-                write(out);
-                self.pending.pop_front();
-                self.first += 1;
-                self.release(out);
-            }
-            _ => {}
+                Pending::Ready(reply)
+            });
         }
+        let Some(Pending::Open(open)) = self.pending.front() else { return };
+        if self.open_bytes.end(open) {
+            write(out);
+        }
+        self.pending.pop_front();
+        self.first += 1;
+        self.release(out);
     }
 
     fn find(&mut self, number: u64) -> Option<&mut Pending> {
@@ -104,12 +188,11 @@ impl ReplyQueue {
     }
 
     /// Fills an open reply with a long one, which leaves by [`ReplyQueue::take_slice`].
-    pub(crate) fn fill_long(&mut self, number: u64, reply: LongReply) {
-        let bytes = reply.bytes();
-        if let Some(open @ Pending::Open) = self.find(number) {
-            *open = Pending::Long(Box::new(reply));
-            self.waiting_bytes += bytes;
-        }
+    pub(crate) fn fill_long(&mut self, number: u64, reply: LongReply, out: &mut Vec<u8>) {
+        self.answer(number, |is_wanted| {
+            if is_wanted { Pending::Long(Box::new(reply)) } else { Pending::Ready(Waiting::new()) }
+        });
+        self.release(out);
     }
 
     /// Moves the next slice of a long front reply to `out`, and after its last one the replies that waited for it.
@@ -130,29 +213,28 @@ impl ReplyQueue {
     pub(crate) fn reopen(&mut self, number: u64) -> bool {
         let Some(pending) = self.find(number) else { return false };
         let bytes = match pending {
-            Pending::Open => 0,
+            Pending::Open(_) => return true,
             Pending::Ready(reply) if !reply.is_empty() => reply.len(),
             _ => return false,
         };
-        *pending = Pending::Open;
+        *pending = Pending::Open(Open::default());
         self.waiting_bytes -= bytes;
         true
     }
 
     /// Fills every open reply with `reply`.
     pub(crate) fn fill_all(&mut self, reply: &[u8], out: &mut Vec<u8>) {
-        for pending in &mut self.pending {
-            if let Pending::Open = pending {
-                *pending = Pending::Ready(Waiting::from_slice(reply));
-                self.waiting_bytes += reply.len();
-            }
+        for number in self.first..self.next() {
+            self.answer(number, |is_wanted| {
+                Pending::Ready(Waiting::from_slice(if is_wanted { reply } else { &[] }))
+            });
         }
         self.release(out);
     }
 
     /// Moves the messages behind the open front reply to `out`. No command may follow that reply.
     pub(crate) fn pass_front(&mut self, out: &mut Vec<u8>) {
-        if !matches!(self.pending.front(), Some(Pending::Open)) {
+        if !matches!(self.pending.front(), Some(Pending::Open(_))) {
             return;
         }
         for pending in self.pending.drain(1..) {
@@ -165,9 +247,7 @@ impl ReplyQueue {
 
     /// Withholds the `error` that would fill an open reply.
     pub(crate) fn withhold(&mut self, number: u64, error: &'static [u8]) {
-        if let Some(open @ Pending::Open) = self.find(number) {
-            *open = Pending::Withheld(error);
-        }
+        self.answer(number, |is_wanted| Pending::Withheld(if is_wanted { error } else { b"" }));
     }
 
     /// The number of the oldest withheld reply.
@@ -179,7 +259,7 @@ impl ReplyQueue {
     /// Once no reply is open, releases the replies up to the last answer, and drops all from the next withheld one on. The
     /// client may then send every unanswered command again.
     pub(crate) fn drop_withheld(&mut self, out: &mut Vec<u8>) {
-        if self.pending.iter().any(|pending| matches!(pending, Pending::Open)) {
+        if self.pending.iter().any(|pending| matches!(pending, Pending::Open(_))) {
             return;
         }
         let last =
@@ -221,6 +301,30 @@ impl ReplyQueue {
     /// Bytes of replies that wait for older ones.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
+    }
+
+    /// Bytes of the large open requests.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.open_bytes.large
+    }
+
+    /// Bytes of the answers that open requests have gathered.
+    pub(crate) fn gathered_bytes(&self) -> usize {
+        self.open_bytes.gathered
+    }
+
+    /// Asserts that the sums are those of the table.
+    pub(crate) fn check(&self) {
+        let mut left = self.open_bytes;
+        for pending in &self.pending {
+            if let Pending::Open(open) = pending {
+                left.end(open);
+            }
+        }
+        assert_eq!(
+            (left, self.waiting_bytes),
+            (OpenBytes::default(), self.pending.iter().map(Pending::bytes).sum())
+        );
     }
 }
 

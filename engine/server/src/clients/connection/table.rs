@@ -198,7 +198,7 @@ impl Connections {
     }
 
     /// Gives a client's watch back to the leader.
-    pub(crate) fn give_back(&mut self, socket: SocketId, watch: redis::Watch) {
+    pub(crate) fn end_watch(&mut self, socket: SocketId, watch: redis::Watch) {
         watch
             .release(&self.table.ranges)
             .for_each(|asked| self.tell_group(socket, asked.group, request_kind(asked.way), asked.bytes));

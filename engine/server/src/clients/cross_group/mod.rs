@@ -16,8 +16,8 @@ use std::time::Duration;
 use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::channels::Rank;
+use redis::cross_group::{ACROSS, StepAction, TransactionId};
 use redis::notice::Tuning;
-use redis::spanning::{ACROSS, StepAction, TransactionId};
 use redis::{Broadcast, ClusterView, Limits, Ranges};
 use runtime::SocketId;
 use runtime::pulse::Task;
@@ -47,8 +47,8 @@ const GATHERING_MAX: Duration = Duration::from_millis(40);
 const GATHERING_FACTOR_MAX: u32 = 16;
 
 /// How long a transaction waits for a lock before it lets go of its others, and how much longer for each one beside it.
-const PATIENCE: Duration = Duration::from_millis(200);
-const PATIENCE_EACH: Duration = Duration::from_millis(20);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
+const LOCK_TIMEOUT_EACH: Duration = Duration::from_millis(20);
 
 enum Work {
     Waiting(Transaction),
@@ -88,7 +88,7 @@ impl Gathering {
 }
 
 /// The transactions of a shard.
-pub(crate) struct Spanning {
+pub(crate) struct CrossGroup {
     pub(crate) order: Order,
     /// On shard 0: the groups that have lately lacked a quorum, each with the reviews that are left to send it scripts.
     returning: BTreeMap<GroupId, u32>,
@@ -109,8 +109,8 @@ pub(crate) struct Spanning {
     memory_bytes: u64,
 }
 
-impl Spanning {
-    pub(crate) fn new(settings: &ShardSettings, ranges: Ranges, shared: &Arc<Shared>) -> Spanning {
+impl CrossGroup {
+    pub(crate) fn new(settings: &ShardSettings, ranges: Ranges, shared: &Arc<Shared>) -> CrossGroup {
         let own = [settings.seed, settings.directory.node.0.into(), settings.shard.into()];
         let seed = redis::hash::sip13(own.map(u64::to_le_bytes).as_flattened());
         let with_texts = Arc::clone(shared);
@@ -126,7 +126,7 @@ impl Spanning {
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
-        Spanning {
+        CrossGroup {
             order,
             coordinator: Rc::new(coordinator),
             running: BTreeMap::new(),
@@ -158,9 +158,9 @@ impl Spanning {
     }
 
     fn carry(&mut self, items: Vec<Item>) {
-        let patience = PATIENCE + PATIENCE_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
+        let timeout = LOCK_TIMEOUT + LOCK_TIMEOUT_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
         self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, false, |link| {
-            Transaction::of(link, items, patience)
+            Transaction::of(link, items, timeout)
         });
     }
 
@@ -249,32 +249,32 @@ impl Clients {
     pub(crate) fn order_requests(&mut self, requests: &mut Requests<'_>) {
         let orders_all = self.view.spans_groups();
         if orders_all || self.connections.table.version > 0 {
-            self.spanning.order.sort(requests, orders_all, |item| complete(&self.connections, item));
+            self.cross_group.order.sort(requests, orders_all, |item| complete(&self.connections, item));
         }
-        requests.splice(..0, self.spanning.requests.drain(..));
+        requests.splice(..0, self.cross_group.requests.drain(..));
     }
 
     /// Takes the answer to a step, or to a request that has its place in the order.
     pub(crate) fn on_ordered_answer(&mut self, mut to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
         if let Some(ticket) = StepId::of(to) {
-            return match self.spanning.running.get(&ticket.number) {
+            return match self.cross_group.running.get(&ticket.number) {
                 Some(running) => running.link.hear(ticket, outcome, bytes.into_owned()),
-                None => self.spanning.coordinator.hear_late(ticket, &bytes),
+                None => self.cross_group.coordinator.hear_late(ticket, &bytes),
             };
         }
         to.is_ordered = false;
         if outcome == Outcome::Spans
             && let Some(request) = Retried::decode(&bytes)
         {
-            self.take_back(to, request);
+            self.retry(to, request);
         } else if outcome == Outcome::Outdated
             && let Some(item) = self.outdated(to, &bytes)
         {
-            self.spanning.order.take_back(item, None);
+            self.cross_group.order.retry(item, None);
         } else {
             self.on_answer(to, outcome, bytes);
         }
-        self.spanning.order.on_answer(to.socket, outcome, self.connections.deadline());
+        self.cross_group.order.on_answer(to.socket, outcome, self.connections.deadline());
     }
 
     /// The request in a leader's refusal of its range. `None`: it is none on keys.
@@ -287,20 +287,20 @@ impl Clients {
         (kind != Kind::Control && version != RangeVersion::ANY).then_some(item)
     }
 
-    /// Takes back an outdated request that had no place in the order, as with one group. False: it is none on keys.
+    /// Retries an outdated request that had no place in the order, as with one group. False: it is none on keys.
     #[cold]
-    pub(crate) fn take_back_unordered(&mut self, to: Ticket, answer: &[u8]) -> bool {
+    pub(crate) fn retry_unordered(&mut self, to: Ticket, answer: &[u8]) -> bool {
         let Some(item) = self.outdated(to, answer) else { return false };
         runtime::mark!("range.unordered_comes_back");
         self.has_groups = true;
         self.connections.find(to.socket).into_iter().for_each(|index| self.connections[index].outdate());
-        self.spanning.order.take_back_unordered(item);
+        self.cross_group.order.retry_unordered(item);
         true
     }
 
-    /// Takes back a script that needs other groups, or a request behind it.
+    /// Retries a script that needs other groups, or a request behind it.
     #[cold]
-    fn take_back(&mut self, to: Ticket, Retried { group, kind, version, bytes }: Retried<'_>) {
+    fn retry(&mut self, to: Ticket, Retried { group, kind, version, bytes }: Retried<'_>) {
         runtime::mark!("spans.taken_back");
         let staged =
             self.connections.find(to.socket).and_then(|index| match &self.connections[index].suspended {
@@ -313,52 +313,52 @@ impl Clients {
         let item = Item::new(to, way, self.connections.deadline(), staged.unwrap_or(bytes).to_vec());
         let mut item = Item { version, ..item };
         complete(&self.connections, &mut item);
-        self.spanning.order.take_back(item, Some(group));
+        self.cross_group.order.retry(item, Some(group));
     }
 
     /// Does the work that time makes due.
     pub(crate) fn review_transactions(&mut self, host: &Host<'_>) {
-        let spanning = &mut self.spanning;
+        let cross_group = &mut self.cross_group;
         if self.view.spans_groups() {
-            spanning.order.is_loose = !host.orders_pipelines();
+            cross_group.order.is_loose = !host.orders_pipelines();
         }
-        spanning.coordinator.now.set(self.connections.now);
-        spanning.running.values().for_each(|running| running.link.tick());
-        spanning.coordinator.forget_commits();
-        self.connections.metrics().open_transactions.set(spanning.len() as u64);
+        cross_group.coordinator.now.set(self.connections.now);
+        cross_group.running.values().for_each(|running| running.link.tick());
+        cross_group.coordinator.forget_commits();
+        self.connections.metrics().open_transactions.set(cross_group.len() as u64);
         // The only group has had a transaction for the moment of a backup, at most.
         let table = &self.connections.table;
         self.has_groups &= table.version > 0
             || table.ranges.has_several()
-            || spanning.len() + spanning.order.len() + spanning.requests.len() > 0;
+            || cross_group.len() + cross_group.order.len() + cross_group.requests.len() > 0;
     }
 
     /// Lets the transactions and the backlogs go on, as far as this turn's answers allow.
     pub(crate) fn advance_transactions(&mut self, host: &mut Host<'_>) {
-        self.spanning.coordinator.now.set(self.connections.now);
-        self.spanning.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
-        self.spanning.has_more = false;
-        if let Some(mover) = self.spanning.running.get(&self.spanning.mover) {
-            self.spanning.coordinator.requests_led.set(host.requests_led());
+        self.cross_group.coordinator.now.set(self.connections.now);
+        self.cross_group.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
+        self.cross_group.has_more = false;
+        if let Some(mover) = self.cross_group.running.get(&self.cross_group.mover) {
+            self.cross_group.coordinator.requests_led.set(host.requests_led());
             mover.link.wake_if_due();
         }
-        self.spanning.wall_ms = host.unix_ms().unwrap_or(self.spanning.wall_ms);
+        self.cross_group.wall_ms = host.unix_ms().unwrap_or(self.cross_group.wall_ms);
         self.run_transactions(host, 0);
-        if !self.spanning.order.ready.is_empty() {
-            let first = self.spanning.last_number.wrapping_add(1);
+        if !self.cross_group.order.ready.is_empty() {
+            let first = self.cross_group.last_number.wrapping_add(1);
             self.advance_backlogs();
             self.run_transactions(host, first);
         }
-        self.spanning.has_more |= !self.spanning.requests.is_empty();
-        self.spanning
+        self.cross_group.has_more |= !self.cross_group.requests.is_empty();
+        self.cross_group
             .running
-            .get(&self.spanning.mover)
+            .get(&self.cross_group.mover)
             .inspect(|mover| host.wake_by(mover.link.sleeps_until.get()));
     }
 
     fn advance_backlogs(&mut self) {
         let (now, deadline, level) = (self.connections.now, self.connections.deadline(), self.view.level());
-        let Spanning { coordinator, running, last_shared, memory_bytes, order, .. } = &mut self.spanning;
+        let CrossGroup { coordinator, running, last_shared, memory_bytes, order, .. } = &mut self.cross_group;
         let limits = Limits::of_node(
             budget::reply_bytes_max(*memory_bytes, level),
             *memory_bytes,
@@ -372,21 +372,22 @@ impl Clients {
         });
         let may_begin = last_shared.each_mut().map(|last| last.is_over(now, running, order));
         let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
-        for socket in std::mem::take(&mut self.spanning.order.ready) {
+        for socket in std::mem::take(&mut self.cross_group.order.ready) {
             if !self.replan(socket) {
                 continue;
             }
             let has_room = |is_query| {
                 may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
             };
-            let Some(next) = self.spanning.order.next(socket, (now, deadline), &self.view.ranges, has_room)
+            let Some(next) =
+                self.cross_group.order.next(socket, (now, deadline), &self.view.ranges, has_room)
             else {
                 waiting.push(socket);
                 continue;
             };
             match next {
                 Next::Plain(items) => items.into_iter().for_each(|item| {
-                    self.spanning.send(
+                    self.cross_group.send(
                         (item.group, item.kind, item.version),
                         reply_to(item.to),
                         item.deadline,
@@ -398,24 +399,24 @@ impl Clients {
                 Next::Carried(items, Company::Any) => {
                     shared[usize::from(items.iter().all(Item::is_query))].extend(items)
                 }
-                Next::Carried(items, _) => self.spanning.carry(items),
+                Next::Carried(items, _) => self.cross_group.carry(items),
             }
         }
-        self.spanning.has_more |= !self.spanning.order.ready.is_empty();
-        self.spanning.order.ready.splice(..0, waiting);
+        self.cross_group.has_more |= !self.cross_group.order.ready.is_empty();
+        self.cross_group.order.ready.splice(..0, waiting);
         for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
             let mut awaited: Vec<_> = items.iter().map(|item| item.to.socket).collect();
             awaited.dedup();
-            self.spanning.carry(items);
-            self.spanning.last_shared[kind] =
-                Gathering { number: self.spanning.last_number, began: now, awaited };
+            self.cross_group.carry(items);
+            self.cross_group.last_shared[kind] =
+                Gathering { number: self.cross_group.last_number, began: now, awaited };
         }
     }
 
     /// Runs the transactions that are due, from a number on, and carries out their outputs.
     fn run_transactions(&mut self, host: &mut Host<'_>, first: u32) {
-        let (Spanning { running, has_more, coordinator, .. }, metrics) =
-            (&mut self.spanning, self.connections.metrics());
+        let (CrossGroup { running, has_more, coordinator, .. }, metrics) =
+            (&mut self.cross_group, self.connections.metrics());
         running.retain(|number, Running { link, work, is_recovery }| {
             let is_due =
                 |work: &mut Work| *number >= first && (matches!(work, Work::Paused(_)) || link.is_due.take());
@@ -445,33 +446,33 @@ impl Clients {
         let (metrics, deadline) = (self.connections.metrics(), self.connections.deadline());
         match output {
             Output::Step(ticket, kind, version, bytes) => {
-                self.spanning.send((ticket.group, kind, version), ticket.reply_to(), deadline, bytes);
+                self.cross_group.send((ticket.group, kind, version), ticket.reply_to(), deadline, bytes);
             }
             Output::Store(request) => {
                 self.store_requests.push_back(StoreRequest::Files(request));
-                self.spanning.has_more = true;
+                self.cross_group.has_more = true;
             }
             Output::Reply(to, bytes) => {
                 host.answer(to, &bytes);
-                self.spanning.has_more = true;
+                self.cross_group.has_more = true;
             }
             Output::Answer(to, outcome, bytes) => {
                 metrics.transaction_requests_total.add(1);
                 if outcome == Outcome::Done {
-                    self.spanning.coordinator.patient_until.set(deadline);
+                    self.cross_group.coordinator.patient_until.set(deadline);
                 }
                 self.on_ordered_answer(to, outcome, Cow::Owned(bytes));
             }
             Output::Back(item) => {
                 let socket = item.to.socket;
-                self.spanning.order.take_back(item, None);
-                self.spanning.order.on_answer(socket, Outcome::Spans, deadline);
-                self.spanning.has_more = true;
+                self.cross_group.order.retry(item, None);
+                self.cross_group.order.on_answer(socket, Outcome::Spans, deadline);
+                self.cross_group.has_more = true;
             }
             Output::Published(bytes) => {
                 self.messaging.queue(Broadcast::decode(&bytes).map(|what| (what, ReplyTo::Nobody)))
             }
-            Output::Calls(calls) => self.shared.call_statistics(self.shard).add(&calls),
+            Output::Calls(calls) => self.calls.add(&calls),
             Output::Retried => metrics.transaction_retries_total.add(1),
         }
     }

@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use net::ranges::Ranges;
 use raft::{GroupId, Time};
 use redis::Command;
-use redis::spanning::ACROSS;
+use redis::cross_group::ACROSS;
 use runtime::SocketId;
 
 use crate::clients::bodies::{RequestBody, Requests};
@@ -219,19 +219,19 @@ impl Order {
         }
     }
 
-    /// Takes back a request, before its [answer](Order::on_answer). `barred` is the group whose route has given it back.
-    pub(crate) fn take_back(&mut self, item: Item, barred: Option<GroupId>) {
+    /// Retries a request, before its [answer](Order::on_answer). `barred` is the group whose route has given it back.
+    pub(crate) fn retry(&mut self, item: Item, barred: Option<GroupId>) {
         let Some(sequence) = self.sequences.get_mut(&item.to.socket) else { return };
         sequence.barred.extend(barred.filter(|group| !sequence.barred.contains(group)));
         sequence.backlog.push_back(item);
         sequence.is_unchecked = true;
     }
 
-    /// Takes back a request that had no place in the order.
-    pub(crate) fn take_back_unordered(&mut self, item: Item) {
+    /// Retries a request that had no place in the order.
+    pub(crate) fn retry_unordered(&mut self, item: Item) {
         let sequence = self.sequences.entry(item.to.socket).or_default();
         self.ready.extend((sequence.open == 0 && sequence.backlog.is_empty()).then_some(item.to.socket));
-        self.take_back(item, None);
+        self.retry(item, None);
     }
 
     /// Has all backlogs checked against new ranges.

@@ -10,7 +10,7 @@ use net::ranges::Ranges;
 use node::directory::Contact;
 use raft::GroupId;
 use redis::ClusterView;
-use redis::spanning::{ACROSS, Anew, plan_anew, script_for};
+use redis::cross_group::{ACROSS, Anew, plan_anew, script_for};
 use runtime::SocketId;
 
 use crate::clients::Clients;
@@ -57,10 +57,10 @@ impl Clients {
 
             (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.unshared());
             self.connections.iter_mut().for_each(|client| client.outdate());
-            self.spanning.follow_ranges(&self.view.ranges);
+            self.cross_group.follow_ranges(&self.view.ranges);
             self.blocking.follow_table(&mut self.connections);
         }
-        self.spanning.drive_order(host, self.view.level());
+        self.cross_group.drive_order(host, self.view.level());
     }
 
     /// Finds the groups that are down, and gives those that have returned the scripts that were loaded meanwhile.
@@ -73,10 +73,10 @@ impl Clients {
                 .take_while(|_| is_placed)
                 .filter(|group| self.directory.is_down(self.connections.now, *group)),
         );
-        self.spanning.returning.extend(
+        self.cross_group.returning.extend(
             down.iter().filter(|_| self.shard == 0).map(|group| (*group, LOAD_ATTEMPTS * LOAD_REVIEWS)),
         );
-        for (group, left) in &mut self.spanning.returning {
+        for (group, left) in &mut self.cross_group.returning {
             if self.view.leader(*group).is_some_and(|leader| leader.current)
                 && std::mem::replace(left, *left - 1).is_multiple_of(LOAD_REVIEWS)
             {
@@ -85,15 +85,15 @@ impl Clients {
                 }
             }
         }
-        self.spanning.returning.retain(|group, left| *left > 0 && self.view.ranges.of(*group).is_some());
+        self.cross_group.returning.retain(|group, left| *left > 0 && self.view.ranges.of(*group).is_some());
         // A node that has only just found its cluster cannot tell.
-        self.spanning.order.down =
+        self.cross_group.order.down =
             if self.directory.contact() == Contact::Steady { down } else { Vec::new() };
     }
 
     /// Plans the outdated requests in a ready backlog anew. False: none is left.
     pub(crate) fn replan(&mut self, socket: SocketId) -> bool {
-        let Some(mut backlog) = self.spanning.order.take_unchecked(socket) else { return true };
+        let Some(mut backlog) = self.cross_group.order.take_unchecked(socket) else { return true };
         let (ranges, mut done) = (self.view.ranges(), VecDeque::new());
         while let Some(mut item) = backlog.pop_front() {
             if !item.is_outdated(&ranges) {
@@ -142,7 +142,7 @@ impl Clients {
                 self.on_answer(to, outcome, bytes.into());
             }
         }
-        self.spanning.order.put_checked(socket, done)
+        self.cross_group.order.put_checked(socket, done)
     }
 
     fn plan_item(&mut self, item: &mut Item, ranges: &Ranges) -> Anew {
@@ -182,21 +182,20 @@ impl Clients {
     /// Has the reply of a command for all groups begin anew with this many parts. False: its connection is gone.
     fn restart_gather(&mut self, to: Ticket, parts: usize) -> bool {
         let client = self.connections.find(to.socket).map(|index| &mut self.connections[index]);
-        let gather =
-            client.and_then(|client| client.gathering.iter_mut().find(|(reply, _)| *reply == to.reply));
-        gather.map(|(_, gather)| gather.restart(parts)).is_some()
+        client
+            .and_then(|client| client.replies.with_gather(to.reply, |gather| gather.restart(parts)))
+            .is_some()
     }
 
     /// Has an OK wait for `count` parts in place of one, and returns their numbers. There are none if its connection is gone.
     fn divide_reply(&mut self, to: Ticket, count: usize) -> Vec<u32> {
         let Some(index) = self.connections.find(to.socket) else { return Vec::new() };
         let own = if let Purpose::Part(own) = to.purpose { Some(own) } else { None };
-        let gathering = &mut self.connections[index].gathering;
-        gathering.extend(own.is_none().then(|| (to.reply, redis::Gather::ok(1))));
-        let added = gathering
-            .iter_mut()
-            .filter(|(reply, _)| *reply == to.reply)
-            .flat_map(|(_, gather)| gather.add_parts(count - 1));
+        let replies = &mut self.connections[index].replies;
+        if own.is_none() {
+            replies.begin_gather(to.reply, redis::Gather::ok(1));
+        }
+        let added = replies.with_gather(to.reply, |gather| gather.add_parts(count - 1)).unwrap_or_default();
         std::iter::once(own.unwrap_or(0)).chain(added.flat_map(u32::try_from)).collect()
     }
 }

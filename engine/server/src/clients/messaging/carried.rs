@@ -20,7 +20,7 @@ impl Clients {
         let Some(carried) = Carrying::decode(answer) else {
             return self.on_answer(to, Outcome::Unknown, Cow::Borrowed(&[]));
         };
-        self.shared.call_statistics(self.shard).add_encoded(carried.calls);
+        self.calls.add_encoded(carried.calls);
         if !carried.monitored.is_empty() && self.view.has_monitors() {
             let mut lines = Vec::new();
             script_lines(self.view.unix_time(), &carried, &mut lines);
@@ -38,7 +38,7 @@ impl Clients {
         };
         let client = &mut self.connections[index];
         client.carried.hold(to, rest.to_vec(), messages, answer.len());
-        let is_unordered = self.spanning.order.is_loose || !self.view.is_proxy();
+        let is_unordered = self.cross_group.order.is_loose || !self.view.is_proxy();
         if self.has_groups && (is_unordered || runtime::mutant!("messages.pipeline_unranked")) {
             client.carried.send_due(
                 socket,

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use raft::Time;
+use redis::cross_group::TransactionId;
 use redis::notice::{Event, Place};
-use redis::spanning::TransactionId;
 
 /// The longest wait for the events of another group. The recovery of a transaction fits into it.
 const WAIT_MAX: Duration = Duration::from_secs(1);

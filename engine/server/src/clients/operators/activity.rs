@@ -32,7 +32,7 @@ impl Clients {
         if is_wanted {
             client.timings.begin(client.replies.next(), row, since, ending, words);
         } else {
-            self.shared.call_statistics(self.shard).count(row.full_name, 1, 0, ending);
+            self.calls.count(row.full_name, 1, 0, ending);
         }
         if let Some(lines) = self.monitors.lines.as_mut().filter(|_| is_admitted && !row.has(Flag::Admin)) {
             monitor_line(self.view.unix_time(), &client.session, words, lines);
@@ -66,7 +66,6 @@ impl Clients {
         }
         let (now, settings) = (now(), &self.view.setup().settings);
         let (slow_us, spike_us) = Journal::thresholds_us(settings);
-        let mut statistics = self.shared.call_statistics(self.shard);
         let (mut slow_left, mut longest_us) = (SLOW_PER_TURN_MAX, 0);
         let is_alike =
             |a: &Timing, b: &Timing| std::ptr::eq(a.row, b.row) && (a.since, a.ending) == (b.since, b.ending);
@@ -75,7 +74,7 @@ impl Clients {
                 for alike in commands.chunk_by(is_alike) {
                     let Timing { row, since, ending, .. } = alike[0];
                     let took_us = now.0.saturating_sub(since.0);
-                    statistics.count(row.full_name, alike.len() as u64, took_us, ending);
+                    self.calls.count(row.full_name, alike.len() as u64, took_us, ending);
                     longest_us = longest_us.max(took_us);
                     for command in alike {
                         let own = words.split_off(..command.words_bytes).unwrap_or_default();

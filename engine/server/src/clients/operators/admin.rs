@@ -39,7 +39,7 @@ impl Clients {
                 client.session.idle_seconds = client.idle_time(turn).as_secs();
             }
         }
-        let is_selected = |client: &Connection| !client.closing && filter.takes(&client.session, now);
+        let is_selected = |client: &Connection| !client.is_closing() && filter.takes(&client.session, now);
         let mut selected: Vec<usize> =
             connections.indexes().filter(|index| connections.get(*index).is_some_and(is_selected)).collect();
         match ask {
@@ -87,7 +87,7 @@ impl Clients {
         match asker {
             // A client that kills itself gets its reply first.
             ReplyTo::Client(Ticket { socket, origin: None, .. }) if socket == client.socket => {
-                client.closing = true
+                client.close_after_replies()
             }
             _ => self.close(index, actions),
         }

@@ -87,21 +87,24 @@ impl Clients {
     fn on_part(&mut self, index: usize, reply: u64, part: u32, mut bytes: Vec<u8>) {
         let service = self.connections.service;
         let client = &mut self.connections[index];
-        let Some(at) = client.gathering.iter().position(|(of, _)| *of == reply) else {
+        if bytes == errors::UNCONFIRMED {
+            return client
+                .replies
+                .take_gather(reply)
+                .into_iter()
+                .for_each(|_| client.withhold_error(reply, errors::UNCONFIRMED));
+        }
+        let bytes_max = self.reply_limits.gathered_bytes;
+        let is_whole = client.replies.with_gather(reply, |gather| {
+            if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
+                bytes = errors::too_long_gathered(bytes_max);
+            }
+            gather.add_owned(part as usize, bytes)
+        });
+        let Some(gather) = is_whole.filter(|is| *is).and_then(|_| client.replies.take_gather(reply)) else {
             return;
         };
-        if bytes == errors::UNCONFIRMED {
-            client.gathering.swap_remove(at);
-            return client.withhold_error(reply, errors::UNCONFIRMED);
-        }
-        let (gather, bytes_max) = (&mut client.gathering[at].1, self.reply_limits.gathered_bytes);
-        if gather.is_scattered_read() && gather.bytes() + bytes.len() > bytes_max {
-            bytes = errors::too_long_gathered(bytes_max);
-        }
-        if !gather.add_owned(part as usize, bytes) {
-            return;
-        }
-        let (proto, (_, gather)) = (client.session.proto, client.gathering.swap_remove(at));
+        let proto = client.session.proto;
         let (found, missed) = gather.lookups();
         self.directory.metrics(self.shard).count_lookups(found, missed);
         if gather.bytes() >= LONG_ANSWER_BYTES {

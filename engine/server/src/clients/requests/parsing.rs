@@ -96,7 +96,7 @@ impl Clients {
         let Some(index) = self.connections.find(socket) else { return };
         self.connections.metrics().received_bytes_total.add(data.len() as u64);
         let client = &mut self.connections[index];
-        if client.closing {
+        if client.is_closing() {
             return; // input after QUIT or a fatal error is discarded
         }
         let Some(arrival) = client.arrival else {
@@ -248,7 +248,7 @@ impl Clients {
             let client = &mut self.connections[index];
             let used = client.resumes_at.take().unwrap_or(*used);
             match arrival.bytes {
-                _ if client.closing => {}
+                _ if client.is_closing() => {}
                 ArrivedBytes::Fresh(data) if used < data.len() => client.input.push(&data[used..]),
                 ArrivedBytes::Taken(bytes, at) => client.input.put_back(bytes, at + used),
                 ArrivedBytes::Fresh(_) | ArrivedBytes::Buffered => {}

@@ -10,8 +10,9 @@ use super::parsing::{Parsed, ParsedCommand};
 use crate::clients::Clients;
 use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::limits;
+use crate::clients::connection::pace::INITIAL_WINDOW;
 use crate::clients::connection::table::request_kind;
-use crate::clients::connection::{Connection, INITIAL_WINDOW, Suspension};
+use crate::clients::connection::{Connection, Suspension};
 use crate::clients::suspended::setup;
 use node::request::files::FilesRequest;
 use node::request::{Class, Form, Purpose, ReplyTo, RequestHead, Ticket};
@@ -75,7 +76,7 @@ impl Clients {
         requests: &mut Requests<'t>,
     ) {
         let client = &mut self.connections[command.client];
-        if client.closing {
+        if client.is_closing() {
             return; // it follows a QUIT
         }
         let is_large = command.bytes > self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX);
@@ -86,7 +87,7 @@ impl Clients {
             return client.refuse(error);
         }
         if is_http(words) {
-            client.closing = true;
+            client.close_after_replies();
             return;
         }
         if self.pause.holds(&client.session, words, &self.view) {
@@ -137,7 +138,7 @@ impl Clients {
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
-            client.drop_last_reply();
+            client.replies.drop_last();
         }
     }
 
@@ -158,12 +159,12 @@ impl Clients {
             }
             Plan::Broadcast(broadcast, gather) => {
                 let reply = client.replies.reserve();
-                client.gathering.push((reply, gather));
+                client.replies.begin_gather(reply, gather);
                 client.queue_broadcast(reply, broadcast);
             }
             Plan::Close => {
                 client.replies.push(&self.scratch, &mut client.out);
-                client.closing = true;
+                client.close_after_replies();
             }
             Plan::One(request) => {
                 let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
@@ -174,7 +175,7 @@ impl Clients {
             }
             Plan::Scatter(parts, gather) => {
                 let reply = client.reserve_reply(command.bytes);
-                client.gathering.push((reply, gather));
+                client.replies.begin_gather(reply, gather);
                 for (part, request) in parts.into_iter().enumerate() {
                     client.written.note_request(&request);
                     let part = u32::try_from(part).expect("a command has at most a million arguments");
@@ -186,39 +187,14 @@ impl Clients {
                 }
             }
             Plan::Ask(Asked { group, way, bytes }, gather) => {
-                let reply = reserve_grown_reply(client, command, bytes.len());
-                client.gathering.push((reply, gather));
-                if matches!(way, Way::Write | Way::Run) {
-                    client.written.note_group(group);
-                }
-                let kind = request_kind(way);
-                let reply_to = ReplyTo::part(client.socket, reply, 0);
-                let head = RequestHead {
-                    version: self.view.ranges.version(group),
-                    ..RequestHead::new(group, kind, reply_to, deadline)
-                };
-                requests.push((head, RequestBody::Owned(bytes)));
+                self.ask_groups(command, (&[group], way, bytes), gather, deadline, requests)
             }
             Plan::RunInEach(groups, bytes, gather) => {
-                let reply = reserve_grown_reply(client, command, bytes.len() * groups.len());
-                client.gathering.push((reply, gather));
-                for (part, group) in (0..).zip(groups) {
-                    client.written.note_group(group);
-                    let head = RequestHead::new(
-                        group,
-                        request_kind(Way::Run),
-                        ReplyTo::part(client.socket, reply, part),
-                        deadline,
-                    );
-                    requests.push((
-                        RequestHead { version: self.view.ranges.version(group), ..head },
-                        RequestBody::Owned(bytes.clone()),
-                    ));
-                }
+                self.ask_groups(command, (&groups, Way::Run, bytes), gather, deadline, requests)
             }
             Plan::Clients(ask, gather) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
-                client.gathering.push((reply, gather(usize::from(self.directory.placement.shards))));
+                client.replies.begin_gather(reply, gather(usize::from(self.directory.placement.shards)));
                 self.clients_asks.push((ask, socket, reply));
             }
             Plan::Wait { replicas, timeout } => {
@@ -230,13 +206,42 @@ impl Clients {
         }
     }
 
+    /// Sends one encoded request to each of some groups.
+    fn ask_groups(
+        &mut self,
+        command: &ParsedCommand,
+        (groups, way, bytes): (&[raft::GroupId], Way, Vec<u8>),
+        gather: redis::Gather,
+        deadline: Time,
+        requests: &mut Requests<'_>,
+    ) {
+        let client = &mut self.connections[command.client];
+        let reply = reserve_grown_reply(client, command, bytes.len() * groups.len());
+        client.replies.begin_gather(reply, gather);
+        for ((part, &group), bytes) in (0..).zip(groups).zip(std::iter::repeat_n(bytes, groups.len())) {
+            if matches!(way, Way::Write | Way::Run) {
+                client.written.note_group(group);
+            }
+            let head = RequestHead::new(
+                group,
+                request_kind(way),
+                ReplyTo::part(client.socket, reply, part),
+                deadline,
+            );
+            requests.push((
+                RequestHead { version: self.view.ranges.version(group), ..head },
+                RequestBody::Owned(bytes),
+            ));
+        }
+    }
+
     /// Carries out a plan that concerns the node itself, and no group.
     fn carry_out_on_node(&mut self, client: usize, plan: Plan<'_>) {
         let client = &mut self.connections[client];
         match plan {
             Plan::ResetStatistics => {
                 for (shard, facts) in (0..).zip(self.directory.shards.iter()) {
-                    *self.shared.call_statistics(shard) = Default::default();
+                    self.shared.call_statistics(shard).reset();
                     facts.metrics.reset_statistics();
                 }
                 client.replies.push(&self.scratch, &mut client.out);
@@ -245,7 +250,7 @@ impl Clients {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.affinity.pin();
                 self.has_groups = true;
-                self.spanning.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
+                self.cross_group.take_moment(Some((self.shard, socket)), ReplyTo::whole(socket, reply));
             }
             Plan::CheckpointAll => {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
@@ -304,7 +309,7 @@ impl Clients {
     /// Ends the connections whose input is not valid RESP, with an error after their earlier replies.
     fn reply_protocol_errors(&mut self) {
         self.connections.for_each_touched(|client| {
-            if let Some(error) = client.protocol_error.take().filter(|_| !client.closing) {
+            if let Some(error) = client.protocol_error.take().filter(|_| !client.is_closing()) {
                 self.scratch.clear();
                 error.write(&mut self.scratch);
                 client.end_with(&self.scratch);
@@ -351,8 +356,8 @@ fn is_in_run(client: &Connection, previous: Option<(&Row, bool)>) -> bool {
 fn begin_own_broadcast(client: &mut Connection) {
     let Some(broadcast) = client.session.broadcast.take() else { return };
     let reply = client.replies.reserve();
-    client.drop_last_reply();
-    client.gathering.push((reply, redis::Gather::words(|_, _| Some(()))));
+    client.replies.drop_last();
+    client.replies.begin_gather(reply, redis::Gather::words(|_, _| Some(())));
     client.queue_broadcast(reply, *broadcast);
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::{GroupId, Time};
-use redis::spanning::ACROSS;
+use redis::cross_group::ACROSS;
 use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
 use runtime::SocketId;
 
@@ -137,11 +137,11 @@ impl Blocking {
             && !self.leaving.get(&group).is_some_and(is_held);
         blocked.is_due |=
             blocked.retries_at.take_if(|at| *at < now).is_some() && !runtime::mutant!("waiting.never_claims");
-        let has_left = client.ended && blocked.command.is_queued();
+        let has_left = client.has_ended() && blocked.command.is_queued();
         let ending = blocked
             .ending
             .or_else(|| blocked.is_due.then(|| client.session.denial_of(&blocked.command))?)
-            .or(client.is_dismissed.then_some(STOPPING))
+            .or(client.is_dismissed().then_some(STOPPING))
             .or(has_left.then_some(Blocked::TIMED_OUT));
         match (&mut blocked.phase, ending) {
             (Phase::Parked, Some(reply)) => self.abandon(connections, number, reply),

@@ -1,6 +1,6 @@
 //! Clients whose request is larger than one entry, and travels through a [stage](redis::stages).
 
-use redis::spanning::ACROSS;
+use redis::cross_group::ACROSS;
 use redis::stages::{LOST, STAGES, Staging, for_leader};
 use redis::{Asked, ClusterView, Gather, Plan, Request, Way};
 use runtime::SocketId;
@@ -54,8 +54,9 @@ impl Clients {
         let staging = Staging::new(asked.group, asked.bytes, PIECE_BYTES.min(self.entry_bytes_max));
         let (client, step) = (&mut self.connections[index], staging.step());
         client.written.note_group(asked.group);
-        client.gathering.push((client.replies.next(), gather));
+        let reply = client.replies.next();
         client.suspend(Suspension::Staging(Box::new(staging)), command_end);
+        client.replies.begin_gather(reply, gather);
         self.connections.ask_for_step(index, step);
     }
 }

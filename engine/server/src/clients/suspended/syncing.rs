@@ -55,7 +55,7 @@ impl Clients {
             directory: Arc::clone(&self.directory),
             shared: Arc::clone(&self.shared),
             shard: self.shard,
-            patience: Duration::from_micros(self.connections.deadline_us),
+            timeout: Duration::from_micros(self.connections.deadline_us),
             now_ms: self.view.unix_time().as_millis().try_into().unwrap_or(0),
             sender,
         };
@@ -98,7 +98,7 @@ struct Job {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
     shard: u16,
-    patience: Duration,
+    timeout: Duration,
     now_ms: u64,
     sender: SyncSender<Vec<u8>>,
 }
@@ -131,7 +131,7 @@ impl Job {
     /// Makes an RDB file without a name.
     fn make_file(&self) -> Result<File, Error> {
         let dir = scratch::directory_in(&scratch::usual_place())?;
-        Backup { directory: &self.directory, patience: self.patience }.write(dir.path())?;
+        Backup { directory: &self.directory, timeout: self.timeout }.write(dir.path())?;
         let mut out = BufWriter::with_capacity(PIECE_BYTES, tempfile::tempfile_in(dir.path())?);
         let (mut file, mut libraries) =
             (FileWriter::new(&mut out, Format::default())?, std::collections::BTreeMap::new());

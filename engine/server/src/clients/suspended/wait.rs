@@ -43,7 +43,7 @@ impl Clients {
         // An acknowledged write is on a quorum, so at least this many other nodes have it.
         let known = u16::try_from(copies / 2).unwrap_or(u16::MAX);
         let gather = Gather::replicas_behind(self.scratch.clone(), groups.len(), known, replicas_in_answer);
-        client.gathering.push((reply, gather));
+        client.replies.begin_gather(reply, gather);
         for (part, group) in (0..).zip(groups) {
             let reply_to = ReplyTo::part(client.socket, reply, part);
             let (deadline, bytes) = replicas_request(deadline, replicas, timeout);

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use net::ranges::RangeVersion;
 use raft::Term;
-use redis::notice::Notice;
-use redis::pack::Pack;
-use redis::spanning::answers::NEVER;
-use redis::spanning::{
+use redis::cross_group::answers::NEVER;
+use redis::cross_group::{
     Claim, Grant, Need, Reach, SPARED_KEYS, Spared, Step, StepAction, TransactionId, decode_groups,
     lock_number,
 };
+use redis::notice::Notice;
+use redis::pack::Pack;
 use redis::{Call, Command, List, key_slot};
 
 use super::ledger::State;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use redis::spanning::{Claim, TransactionId};
+use redis::cross_group::{Claim, TransactionId};
 
 use node::app::{LockCounts, Passage};
 

@@ -4,9 +4,9 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 use net::ranges::joined;
+use redis::cross_group::TransactionId;
 use redis::notice::Notice;
 use redis::pack::{self, Pack, put_numbers};
-use redis::spanning::TransactionId;
 use redis::types::Extent;
 use redis::{Expires, Keyspace, StoredScripts, Value};
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use redis::spanning::TransactionId;
-use redis::spanning::answers::{NEVER, YES};
+use redis::cross_group::TransactionId;
+use redis::cross_group::answers::{NEVER, YES};
 use redis::{DATABASES, Parts, Usage, Value};
 
 use super::steps::{FINER_STEPS, Left, Record};

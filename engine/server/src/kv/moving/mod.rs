@@ -22,9 +22,9 @@ use std::ops::Range;
 
 use net::ranges::{RangeVersion, joined, without};
 use redis::channels::Rank;
+use redis::cross_group::TransactionId;
+use redis::cross_group::answers::{NEVER, YES};
 use redis::pack::{Pack, put_numbers};
-use redis::spanning::TransactionId;
-use redis::spanning::answers::{NEVER, YES};
 use redis::{Keyspace, SLOT_COUNT, key_slot};
 
 use super::hash::Position;

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use net::level::{Feature, Level};
 use net::ranges::RangeVersion;
+use redis::cross_group::answers::YES;
+use redis::cross_group::{Step, StepAction, TransactionId};
 use redis::pack::{self, Pack, put_number, put_numbers};
-use redis::spanning::answers::YES;
-use redis::spanning::{Step, StepAction, TransactionId};
 use redis::{DATABASES, SLOT_COUNT, Type, Usage, Value};
 
 /// The deadlines of fields move as they are, so the times of the two groups may differ by this much at most. Logs depend on it.
@@ -213,7 +213,7 @@ impl Holdings {
     }
 }
 
-/// The [change](redis::spanning::Change::Slots) by which slots go to the group in which their keys have arrived. Without
+/// The [change](redis::cross_group::Change::Slots) by which slots go to the group in which their keys have arrived. Without
 /// slots only the versions change, which ends every step that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Handing {

@@ -1,8 +1,8 @@
 //! The steps of a slot move between two machines. The key `b` is in the lower half of the slots, and `d` in the upper one.
 
 use raft::EntryId;
+use redis::cross_group::{Change, Claim, Step, StepAction};
 use redis::pack::put_number;
-use redis::spanning::{Change, Claim, Step, StepAction};
 use redis::{Command, Parts, Redirect};
 
 use super::steps::Left;

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raft::{GroupId, Term, Time};
-use redis::spanning::{ACROSS, Claim, Step, StepAction, TransactionId, answers, lock_number};
+use redis::cross_group::{ACROSS, Claim, Step, StepAction, TransactionId, answers, lock_number};
 use redis::{Asked, Command, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
 use runtime::SocketId;
 

@@ -6,16 +6,11 @@
 //! Time that a group spends on long work does not count against its requests: they fail only after a whole deadline
 //! without such work. A leader tells the other nodes of its work, for the requests that they have forwarded.
 
-use std::time::Duration;
-
 use raft::{GroupId, NodeId};
 use runtime::Disk;
 
 use super::Applier;
 use crate::shard::groups::Output;
-
-/// A task that takes longer than this is logged.
-const LOGGED_AFTER: Duration = Duration::from_secs(1);
 
 impl<D: Disk> Applier<'_, D> {
     /// Resumes each paused task. They share one slice of time, and take turns in being first.
@@ -26,7 +21,9 @@ impl<D: Disk> Applier<'_, D> {
             let number = self.groups.busy.pop_front().expect("counted above");
             if let Some(bytes) = self.resume_task(number) {
                 *applied_bytes.get_or_insert(0) += bytes;
-                self.follow_applying(number, false);
+                if !self.groups[number].holding().is_retired() {
+                    self.follow_applying(number, false);
+                }
                 self.groups.mark_dirty(number);
             }
             self.groups.note_busy(number);
@@ -44,44 +41,27 @@ impl<D: Disk> Applier<'_, D> {
             self.groups.worked.push(number);
         }
         let replica = &mut self.groups.replicas[number];
-        let task = replica.task.as_mut().expect("a busy replica has a task");
-        if !replica.raft.is_leader() {
-            task.kill_script(); // the next leader runs it
-        }
-        let (doing, since) = (task.doing, *task.since.get_or_insert(self.turn.now));
-        self.turn.health().does(doing);
-        let ended = task.resume();
-        let now = self.turn.read_clock();
-        replica.router.note_work(now, self.turn);
-        let (worker, ended) = ended?;
-        let took = now.saturating_sub(since);
-        if took >= LOGGED_AFTER {
-            tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
-        }
-        let before = replica.unflushed.bytes();
-        if replica.give_back(worker) {
-            replica.end_task(ended, &mut self.turn.answers);
-        }
-        let bytes = replica.measure_memtable() - before;
-        if bytes > 0 {
-            replica.unflushed.add_work(took);
-        }
-        replica.has_resumed = true;
-        if replica.needs_blocks {
+        let (bytes, now) = replica.resume_task(self.turn);
+        self.groups
+            .hosted
+            .get_mut(replica.group)
+            .into_iter()
+            .for_each(|group| group.router.note_work(now, self.turn));
+        if bytes.is_some() && replica.needs_blocks() {
             self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
-        Some(bytes)
+        bytes
     }
 
     /// Counts a flush as long work of the leaders whose committed entries wait for it.
     pub(crate) fn wait_for_flush(&mut self) {
         for (number, replica) in self.groups.replicas.iter_mut().enumerate() {
-            let waits = replica.raft.is_leader() && replica.raft.applied_index() < replica.raft.committed();
+            let waits = replica.leads() && replica.raft.applied_index() < replica.raft.committed();
             if waits
                 && !self.groups.worked.contains(&number)
                 && !runtime::mutant!("flush.counts_against_deadline")
             {
-                replica.router.note_work(self.turn.now, self.turn);
+                self.groups.hosted[replica.group].router.note_work(self.turn.now, self.turn);
                 self.groups.worked.push(number);
             }
         }
@@ -89,10 +69,13 @@ impl<D: Disk> Applier<'_, D> {
 
     /// Has requests wait while this shard's disk does not answer. Finding that out and electing another leader outlasts a deadline.
     pub(crate) fn wait_for_successors(&mut self) {
+        for group in &self.groups.absent {
+            self.groups.hosted[*group].router.note_progress(self.turn);
+        }
         for number in self.groups.numbers() {
             let replica = &mut self.groups.replicas[number];
             if !replica.raft.is_alone() {
-                replica.router.note_progress(self.turn);
+                self.groups.hosted[replica.group].router.note_progress(self.turn);
                 if replica.raft.leader().is_none_or(|leader| leader == self.turn.node()) {
                     self.tell_busy(number);
                 }
@@ -119,8 +102,8 @@ impl<D: Disk> Applier<'_, D> {
 
     /// The leader of `group`, on another node, does long work.
     pub(crate) fn handle_busy_leader(&mut self, group: GroupId) {
-        if let Some(number) = self.groups.number_of(group) {
-            self.groups.replicas[number].router.note_work(self.turn.now, self.turn);
+        if let Some(group) = self.groups.hosted.get_mut(group) {
+            group.router.note_work(self.turn.now, self.turn);
         }
     }
 }

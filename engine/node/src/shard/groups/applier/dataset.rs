@@ -3,51 +3,21 @@
 use runtime::Disk;
 
 use super::{Applier, conditions};
-use crate::app::{Conditions, Counts, Dataset, KeyCount, Status};
+use crate::app::{Conditions, Dataset, KeyCount};
+use crate::shard::groups::Replica;
 
 impl<D: Disk> Applier<'_, D> {
-    /// Brings the node's sums up to date with a replica's share.
+    /// Brings the node's sums up to date with a replica's keys.
+    #[inline]
     pub(super) fn follow_dataset(&mut self, number: usize, own: Dataset) {
-        let now = self.groups.share_of(number, own);
-        let replica = &mut self.groups[number];
-        replica.hidden_bytes = replica.machine.hidden_bytes();
-
-        let before = std::mem::replace(&mut replica.share, now);
-        replica.dataset = own;
-        if before == now {
-            return;
-        }
-        self.groups.dataset.follow(&before, &now);
-        let metrics = self.turn.metrics();
-        for (sum, before, now) in [
-            (&metrics.dataset_bytes, before.bytes, now.bytes),
-            (&metrics.expiring_keys, before.expiring, now.expiring),
-            (&metrics.awaited_keys, before.awaited[0], now.awaited[0]),
-            (&metrics.awaited_streams, before.awaited[1], now.awaited[1]),
-            (&metrics.groups_over_share, before.can_spare.into(), now.can_spare.into()),
-        ] {
-            sum.set(sum.get().wrapping_sub(before).wrapping_add(now));
-        }
-        metrics
-            .expired_fields
-            .set(metrics.expired_fields.get() + now.expired_fields.saturating_sub(before.expired_fields));
-        metrics.evicted_keys.set(metrics.evicted_keys.get() + now.evicted.saturating_sub(before.evicted));
-        metrics.count_lookups(now.hits.saturating_sub(before.hits), now.misses.saturating_sub(before.misses));
+        self.groups[number].set_dataset(own);
+        self.groups.follow_share(self.turn, self.groups[number].group, own);
     }
 
     /// Brings the sums up to date with all replicas that are not busy.
     fn follow_datasets(&mut self) {
-        for place in 0..self.groups.retired.len() {
-            let number = self.groups.retired[place].1;
-            let gone = Dataset {
-                bytes: 0,
-                expiring: 0,
-                awaited: [0; 2],
-                can_spare: false,
-                slots: 0,
-                ..self.groups[number].dataset
-            };
-            self.follow_dataset(number, gone);
+        for group in self.groups.absent.clone() {
+            self.groups.follow_share(self.turn, group, Dataset::default());
         }
         for number in self.groups.numbers() {
             if !self.groups[number].is_busy() {
@@ -80,10 +50,7 @@ impl<D: Disk> Applier<'_, D> {
                 continue;
             }
             replica.tune(self.turn, &conditions);
-            let Status { due_ms, is_urgent, .. } = replica.machine.status();
-            replica.due_ms = due_ms;
-            if is_urgent && replica.raft.is_leader() && replica.time.index.0 == 0 && !self.log.is_disk_full()
-            {
+            if replica.must_evict() && !self.log.is_disk_full() {
                 self.groups.overdue.push(number);
                 has_more = true;
             }
@@ -111,22 +78,14 @@ impl<D: Disk> Applier<'_, D> {
     pub(crate) fn measure(&mut self) {
         let (mut states_bytes, mut keys, mut keys_led, mut expired, mut functions) = (0, 0, 0, 0, (0, 0));
         let mut databases = Vec::new();
-        for replica in self.groups.replicas.iter_mut().filter(|replica| !replica.holding.is_retired()) {
-            if !replica.is_busy() {
-                let mut counts = Counts::default();
-                let bytes = replica
-                    .machine
-                    .inspect(|machine| (machine.status(Some(&mut counts)), machine.memory_bytes()).1);
-                if counts.differs_at != replica.measured.0.differs_at {
-                    self.turn.directory.groups.publish_difference(replica.group, counts.differs_at);
-                }
-                replica.measured = (counts, bytes.unwrap_or(0));
-            }
-            let (own, bytes) = &replica.measured;
-            let counts = replica.router.guest().map_or(own, |guest| &guest.bulletin.counts);
+        for (_, group) in self.groups.hosted.iter() {
+            let mut replica = group.replica().map(|number| &mut self.groups.replicas[number]);
+            states_bytes += replica.as_mut().map_or(0, |replica| replica.measure(self.turn));
+            let of_leader = group.router.guest().map(|guest| &guest.bulletin.counts);
+            let Some(counts) = of_leader.or(replica.as_deref().map(Replica::counts)) else { continue };
             let own_keys = counts.keys.unwrap_or(0);
-            (states_bytes, keys, expired) = (states_bytes + bytes, keys + own_keys, expired + counts.expired);
-            keys_led += if replica.raft.is_leader() { own_keys } else { 0 };
+            (keys, expired) = (keys + own_keys, expired + counts.expired);
+            keys_led += if replica.as_deref().is_some_and(Replica::leads) { own_keys } else { 0 };
             functions = functions.max(counts.functions); // every group has all libraries
             KeyCount::add(&mut databases, &counts.databases);
         }

@@ -5,27 +5,23 @@
 
 mod busy;
 mod dataset;
-mod stopped;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft::{Index, Time};
+use raft::Time;
 use runtime::Disk;
 use snapshot::Maintenance;
 
 use super::replica::applying::Applying;
 use super::{Groups, Output};
-use crate::app::{Conditions, Status};
+use crate::app::Conditions;
 use crate::base::health::Doing;
 use crate::base::level::HANDOVER;
 use crate::metrics::{ShardMetrics, Times};
 use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
-
-/// A leader publishes the progress of its followers at this interval.
-const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the applications of a shard's replicas. It borrows all that applying may reach.
 pub(crate) struct Applier<'t, D: Disk> {
@@ -47,11 +43,8 @@ impl<D: Disk> Applier<'_, D> {
             self.tune(&dirty);
             for number in dirty.iter().copied() {
                 let replica = &mut self.groups.replicas[number];
-                (replica.is_dirty, replica.has_resumed, replica.decisions.ready) = (false, false, None);
-                if !replica.has_stopped()
-                    && !replica.is_busy()
-                    && !replica.is_loading
-                    && !replica.needs_blocks
+                replica.is_dirty = false;
+                if replica.begin_applying()
                     && held_replica != Some(number)
                     && (replica.group.0 == 0 || !self.turn.directory.machine.is_in_doubt())
                 {
@@ -70,7 +63,12 @@ impl<D: Disk> Applier<'_, D> {
         // A replica that a request waits for reads first. So a restarted node answers after one group is
         // applied.
         if self.log.has_queued_loads() {
-            let is_urgent = |number: usize| self.groups.replicas[number].is_urgent();
+            let is_urgent = |number: usize| {
+                let replica = &self.groups.replicas[number];
+                replica.is_reading_back()
+                    && (replica.has_waiting()
+                        || self.groups.router(replica.group).is_some_and(|router| router.has_waiting()))
+            };
             self.log.start_loads(self.groups.waiting.iter().copied().any(is_urgent), is_urgent);
         }
         bytes
@@ -80,20 +78,22 @@ impl<D: Disk> Applier<'_, D> {
     fn tune(&mut self, numbers: &[usize]) {
         let conditions = conditions(self.turn);
         for number in numbers {
-            let replica = &mut self.groups.replicas[*number];
+            let (replica, router) = self.groups.with_router(*number);
             replica.tune(self.turn, &conditions);
-            replica.router.writers().wanted_on = conditions.tells_changes.then_some(self.turn.shard);
+            router.writers().wanted_on = conditions.tells_changes.then_some(self.turn.shard);
         }
     }
 
     fn apply_one(&mut self, number: usize, only_reads: bool) -> u64 {
         let replica = &mut self.groups.replicas[number];
-        let (before, next) = (replica.unflushed.bytes(), replica.raft.applied_index().next());
+        let router = &mut self.groups.hosted[replica.group].router;
+        let (before, next) = (replica.unflushed().bytes(), replica.raft.applied_index().next());
         let began = (next <= replica.raft.committed()).then(|| self.turn.read_clock());
         self.turn
             .health()
             .does(began.map_or(Doing::Reading(replica.group), |_| Doing::Applying(replica.group, next)));
         match replica.apply(
+            router,
             self.log,
             self.turn.directory.level(),
             only_reads,
@@ -104,20 +104,19 @@ impl<D: Disk> Applier<'_, D> {
             Applying::More => self.turn.has_more = true,
             Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
             Applying::NotCached(first) => {
-                replica.is_loading = true;
                 self.log.load_to_apply(number, replica.group, first, replica.raft.committed());
             }
         }
         // A leader that turns this node's requests away serves only others.
-        let is_served = |leader| !replica.router.is_turned_away_by(leader);
+        let is_served = |leader| !router.is_turned_away_by(leader);
         if replica.raft.applied_index() >= next && replica.raft.leader().is_some_and(is_served) {
-            replica.router.note_progress(self.turn);
+            router.note_progress(self.turn);
         }
         let bytes = began.map_or(0, |began| {
             if self.turn.directory.has_remote_listeners.load(Ordering::Relaxed) {
                 replica.raft.tell_commit(|_| true);
             }
-            replica.unflushed.add_work(self.turn.read_clock().saturating_sub(began));
+            replica.unflushed_mut().add_work(self.turn.read_clock().saturating_sub(began));
             replica.measure_memtable() - before
         });
         self.groups.note_busy(number);
@@ -128,12 +127,15 @@ impl<D: Disk> Applier<'_, D> {
     fn follow_applying(&mut self, number: usize, are_memtables_full: bool) {
         let status = self.groups[number].machine.status();
         if !self.groups[number].is_busy() {
-            self.follow_time(number, &status);
+            if self.groups[number].follow_time(&status, self.peers, self.turn.now) {
+                self.groups.overdue.push(number);
+                self.turn.has_more = true;
+            }
             self.follow_dataset(number, status.dataset);
-            self.groups[number].has_locks |= status.has_locks == Some(true);
+            self.groups[number].follow_locks(&status);
         }
         self.follow_decisions(number);
-        let is_fed = self.groups[number].holding.is_placed()
+        let is_fed = self.groups[number].holding().is_placed()
             && self.groups.follow_guests(self.turn, self.peers, number);
         let replica = &mut self.groups.replicas[number];
         if let Some(events) =
@@ -141,24 +143,28 @@ impl<D: Disk> Applier<'_, D> {
         {
             self.groups.outputs.push_back(Output::Events(replica.group, events));
         }
+        let router = &mut self.groups.hosted[replica.group].router;
         // The requests behind one that this turn has claimed may go on, too.
-        let was_closed = replica.router.take_claimed();
+        let was_closed = router.take_claimed();
         self.turn.has_more |=
-            (replica.settle_route(&mut self.turn.answers) || was_closed) && replica.router.has_held();
+            (replica.settle_route(router, &mut self.turn.answers) || was_closed) && router.has_held();
         if let Some((to, handover)) = replica.take_handover()
             && self.turn.directory.allows(&HANDOVER).is_ok()
         {
             self.peers.hand_over(self.turn.now, to, &handover);
         }
         replica.answer_replicas_waiters(self.turn.now, &mut self.turn.answers);
-        self.follow_stop(number);
+        let is_guest = router.guest().is_some();
+        if replica.follow_stop(self.turn) {
+            self.groups.transfer_away(self.turn.now, self.peers, number, "the group has stopped here", false);
+        }
         let replica = &self.groups.replicas[number];
         replica.request_held_entry(self.turn);
         #[cfg(feature = "simulation")]
         if runtime::probe::is_on() {
             self.groups.touched.push(replica.group);
         }
-        if replica.reads.has_tentative() {
+        if replica.has_tentative_reads() {
             self.groups.leased.push(number);
         }
         if replica.machine.inspect(|machine| machine.maintenance().max(status.maintenance))
@@ -167,14 +173,12 @@ impl<D: Disk> Applier<'_, D> {
         {
             self.groups.outputs.push_back(Output::NeedsMaintenance(number));
         }
-        if replica.router.guest().is_none() {
+        if !is_guest {
             self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
         }
-        if replica.holding.is_held() {
-            self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
-            self.peers.queue_messages(number, replica.group, &replica.raft);
-        }
-        self.publish_followers(number);
+        self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
+        self.peers.queue_messages(number, replica.group, &replica.raft);
+        self.groups[number].publish_followers(self.turn);
         if self.turn.has_more {
             self.groups.mark_dirty(number);
         }
@@ -194,55 +198,23 @@ impl<D: Disk> Applier<'_, D> {
         };
         for number in replicas {
             let replica = &mut self.groups.replicas[*number];
-            record(&metrics.commit, replica.waiters.take_answered().as_slice());
-            if record(&metrics.read, replica.reads.take_answered().as_slice()) {
-                replica.router.note_progress(self.turn);
+            let (group, [writes, reads]) = (replica.group, replica.take_answered());
+            record(&metrics.commit, writes.as_slice());
+            if record(&metrics.read, reads.as_slice()) {
+                self.groups.hosted[group].router.note_progress(self.turn);
             }
         }
         metrics.apply.add(Duration::from_micros(now.0.saturating_sub(began.0)));
         self.turn.count_machine_time(began, now);
     }
 
-    /// Notes the time of a replica's log, and when its next time entry is due.
-    fn follow_time(&mut self, number: usize, status: &Status) {
-        let replica = &mut self.groups.replicas[number];
-        (replica.due_ms, replica.logged_time) = (status.due_ms, status.time);
-        let is_applied =
-            replica.time.index > Index::ZERO && replica.raft.applied_index() >= replica.time.index;
-        if is_applied && replica.raft.is_leader() {
-            replica.time.index = Index::ZERO;
-            if replica.unix_ms(self.peers, self.turn.now).is_some_and(|now| replica.due_ms <= now) {
-                self.groups.overdue.push(number);
-                self.turn.has_more = true;
-            }
-        }
-    }
-
     /// Publishes the messages of decided commands, and lets waiting ones go on.
     fn follow_decisions(&mut self, number: usize) {
         let replica = &mut self.groups.replicas[number];
-        self.groups.outputs.extend(replica.decisions.published.drain(..).map(Output::Published));
-        if replica.decisions.is_awaited && (!replica.raft.is_leader() || replica.has_applied_all()) {
-            replica.decisions.is_awaited = false;
+        self.groups.outputs.extend(replica.take_published().map(Output::Published));
+        if replica.end_log_wait() {
             self.turn.has_more = true;
             self.groups.mark_dirty(number);
-        }
-    }
-
-    /// Publishes the progress of a leader's followers once a second, for `status`.
-    fn publish_followers(&mut self, number: usize) {
-        let replica = &mut self.groups.replicas[number];
-        let before = replica.publish_followers_at;
-        match replica.raft.is_leader() {
-            true if self.turn.now >= before => {
-                replica.publish_followers_at = self.turn.now + FOLLOWERS_INTERVAL;
-                self.turn.directory.groups.publish_followers(replica.group, replica.raft.status().followers);
-            }
-            false if before != Time(0) => {
-                replica.publish_followers_at = Time(0);
-                self.turn.directory.groups.publish_followers(replica.group, Vec::new());
-            }
-            _ => {}
         }
     }
 
@@ -254,7 +226,8 @@ impl<D: Disk> Applier<'_, D> {
         }
         let now = self.turn.read_clock();
         for number in std::mem::take(&mut self.groups.leased) {
-            if !self.groups.replicas[number].check_lease(now, &mut self.turn.answers) {
+            let (replica, router) = self.groups.with_router(number);
+            if !replica.check_lease(router, now, &mut self.turn.answers) {
                 self.groups.mark_dirty(number);
                 self.turn.has_more = true;
             }

@@ -26,7 +26,7 @@ impl<D: Disk> Intake<'_, D> {
         let answer = match (Control::decode(&encoded(body)).filter(is_known), to) {
             (Some(Control::Replicas { wanted, millis }), _) => {
                 let (index, until) = (replica.raft.last(), now + Duration::from_millis(millis.into()));
-                return replica.replicas_waiters.push(ReplicasWaiter { to, index, wanted, until });
+                return replica.add_replicas_waiter(ReplicasWaiter { to, index, wanted, until });
             }
             (Some(Control::Inquiry(inquiry)), ReplyTo::Peer { node, .. }) => {
                 replica.parked().fence(to);

@@ -4,10 +4,9 @@ use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
-use crate::request::{Kind, Offer, Offers, Outcome, encoded};
+use crate::request::{Kind, Offer, Outcome, encoded};
 use crate::shard::groups::leader::Leader;
-use crate::shard::groups::replica::TimeEntry;
-use crate::shard::groups::replica::leading::{Led, Writes};
+use crate::shard::groups::replica::leading::Led;
 use crate::shard::groups::router::Cause;
 
 /// A leader takes no write while this many committed entries wait for its own store. Followers answer their clients from their own
@@ -32,10 +31,10 @@ impl<D: Disk> Intake<'_, D> {
         if !(self.keep_time(number) && self.groups[number].knows_locks())
             && requests.iter().any(|(head, _)| head.kind != Kind::Control)
         {
-            self.groups[number].decisions.is_awaited = true;
+            self.groups[number].await_log();
             return 0;
         }
-        match self.groups[number].has_locks {
+        match self.groups[number].has_locks() {
             true => self.lead_past_locks(number, requests),
             false => self.lead_free(number, requests),
         }
@@ -117,19 +116,7 @@ impl<D: Disk> Intake<'_, D> {
             removal_bytes.as_mut().is_none_or(|bytes| replica.takes_removal(log, time, bytes))
         });
         let done = if let Some(time) = time {
-            let index =
-                if replica.time.index.0 > 0 { replica.time.index } else { replica.raft.last().next() };
-            let (entry, head) = (
-                TimeEntry { index, proposed_at: now, unix_ms: unix_ms.unwrap_or(0) },
-                replica.time_head(now),
-            );
-            let mut all = Offers::from_slice(led);
-            all.insert(0, (&head, &time));
-            let done = replica.lead(now, unix_ms, log, Writes::Logged, &all);
-            if done == Led::All {
-                replica.time = entry;
-            }
-            done
+            replica.lead_behind_time(now, unix_ms, log, &time, led)
         } else {
             let Some(writes) = replica.judge_writes(led) else { return false };
             replica.lead(now, unix_ms, log, writes, led)
@@ -140,7 +127,7 @@ impl<D: Disk> Intake<'_, D> {
     /// Notes that a leader has no room now. Returns whether the requests were taken: false.
     pub(super) fn no_room(&mut self, number: usize) -> bool {
         self.groups.lacked_room = true;
-        self.groups[number].router.set_cause(Cause::NoRoom);
+        self.groups.with_router(number).1.set_cause(Cause::NoRoom);
         false
     }
 

@@ -13,7 +13,6 @@ use super::Intake;
 use crate::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use crate::base::level::EARLY_BUSY;
 use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, Retry, encoded};
-use crate::shard::groups::Replica;
 use crate::shard::groups::leader::LockTable;
 
 /// A script that meets locked keys for this long becomes a transaction, which gets its turn by its age.
@@ -26,45 +25,12 @@ enum Fate {
     Retries(Retry),
 }
 
-impl Replica {
-    /// Opens the locks for a leader's term. False: entries of earlier leaders, which may hold locks, are not applied yet.
-    fn open_locks(&mut self) -> bool {
-        let term = self.raft.term();
-        if !self.has_open_locks()
-            && (self.has_applied_all() || runtime::mutant!("locks.opened_early"))
-            && let Some(version) = self.machine.with_locks(|locks| locks.open(term))
-        {
-            self.as_leader().set_locks(LockTable::OpenIn(term));
-            self.range_version = version;
-        }
-        self.has_open_locks()
-    }
-
-    fn has_open_locks(&self) -> bool {
-        self.leader().is_some_and(|leader| leader.locks() == LockTable::OpenIn(self.raft.term()))
-    }
-
-    /// Whether a leader knows if it has locks. The entries of earlier leaders may have begun the first slot move.
-    #[inline]
-    pub(super) fn knows_locks(&mut self) -> bool {
-        let term = self.raft.term();
-        if self.has_locks || self.lockless_in.is_none_or(|known| known == term) {
-            return true;
-        }
-        let is_known = self.raft.term_at(self.raft.applied_index()) == Some(term);
-        if is_known {
-            (self.has_locks, self.lockless_in) = (self.machine.with_locks(|_| ()).is_some(), Some(term));
-        }
-        is_known
-    }
-}
-
 impl<D: Disk> Intake<'_, D> {
     /// Leads, parks or answers requests as far as there is room, and returns how many.
     pub(super) fn lead_past_locks(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         if !self.groups[number].open_locks() {
             let controls = requests.iter().take_while(|(head, _)| head.kind == Kind::Control).count();
-            self.groups[number].decisions.is_awaited = true;
+            self.groups[number].await_log();
             return self.lead_free(number, &requests[..controls]);
         }
         let mut taken = 0;
@@ -95,11 +61,11 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Counts the requests at the front that can be led together.
     fn count_free(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let replica = &mut self.groups[number];
+        let (replica, router) = self.groups.with_router(number);
         let is_any_held = replica.machine.with_locks(|locks| locks.is_any_held()) != Some(false);
-        let is_idle = !is_any_held && replica.parked().is_idle() && !replica.router.has_barriers();
+        let is_idle = !is_any_held && replica.parked().is_idle() && !router.has_barriers();
         let (may_span, mut last) = (requests[0].0.reply_to.lane().may_span(), SmallVec::new());
-        let version = replica.range_version;
+        let version = replica.range_version();
         let mut is_free = |&(head, body): &Offer<'_>| {
             let lane = head.reply_to.lane();
             lane != Lane::Step
@@ -119,16 +85,16 @@ impl<D: Disk> Intake<'_, D> {
     /// `None`: the group's time is not known yet.
     fn fate(&mut self, number: usize, (head, body): Offer<'_>, asks_locks: bool) -> Option<Fate> {
         let waited_ms = u64::try_from(self.waited(head).as_millis()).unwrap_or(0);
-        let (replica, to) = (&mut self.groups[number], head.reply_to);
+        let ((replica, router), to) = (self.groups.with_router(number), head.reply_to);
         let passage = if head.kind == Kind::Control && to.lane() == Lane::Node {
             Passage::Free
-        } else if replica.router.is_barred(to) {
+        } else if router.is_barred(to) {
             return Some(Fate::Retries(Retry::CrossGroup));
         } else if replica.parked().follows_return(to) {
             return Some(Fate::Retries(Retry::Order));
         } else if let Some(age_ms) = replica.parked().age_before(to) {
             Passage::Waits { age_ms, is_stuck: false }
-        } else if head.is_outdated(replica.range_version) {
+        } else if head.is_outdated(replica.range_version()) {
             return Some(Fate::Retries(Retry::Outdated));
         } else if head.kind == Kind::Control || !asks_locks {
             Passage::Free
@@ -136,7 +102,7 @@ impl<D: Disk> Intake<'_, D> {
             let arrival = Arrival {
                 unix_ms: replica.unix_ms(self.peers, self.turn.now)?,
                 waited_ms,
-                ahead_ms: replica.clock.time_ms(0),
+                ahead_ms: replica.clock().time_ms(0),
             };
             let admit = |bytes: &[u8]| replica.machine.with_locks(|locks| locks.admit(bytes, arrival));
             body.foreign().map_or_else(|| admit(&encoded(body)), admit)?
@@ -169,14 +135,14 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
             return true;
         }
-        replica.decisions.ready = None; // it has not seen this lock
+        replica.forget_decision(); // it has not seen this lock
         if self.lead_free(number, &[request]) == 0 {
             return self.take_hindered(number, request);
         }
         let replica = &mut self.groups[number];
         let note = |locks: &dyn Locks| locks.note_led(body.foreign().unwrap_or_default());
         let LedStep { growth, changes_range } = replica.machine.with_locks(note).unwrap_or_default();
-        replica.growth.add(growth);
+        replica.add_growth(growth);
         if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
             replica.as_leader().set_locks(LockTable::Closed);
             replica.parked().wake();
@@ -217,9 +183,9 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Has a request retried, and with it the later ones of its lane.
     fn retry(&mut self, number: usize, request @ (head, _): Offer<'_>, reason: Retry) {
-        let (replica, answers) = (&mut self.groups[number], &mut self.turn.answers);
+        let ((replica, router), answers) = (self.groups.with_router(number), &mut self.turn.answers);
         match reason {
-            Retry::CrossGroup if !head.is_forwarded => return replica.router.bar(request, answers),
+            Retry::CrossGroup if !head.is_forwarded => return router.bar(request, answers),
             Retry::Outdated => {}
             _ => replica.parked().note_return(head.reply_to, reason != Retry::CrossGroup),
         }
@@ -230,8 +196,8 @@ impl<D: Disk> Intake<'_, D> {
     pub(crate) fn review_locks(&mut self) {
         let (mut sum, mut parked) = (LockCounts::default(), 0);
         for number in self.groups.numbers() {
-            let replica = &mut self.groups[number];
-            if !replica.has_locks || replica.is_busy() {
+            let (replica, router) = self.groups.with_router(number);
+            if !replica.has_locks() || replica.is_busy() {
                 continue;
             }
             let leads = replica.raft.is_leader() && replica.open_locks();
@@ -246,7 +212,7 @@ impl<D: Disk> Intake<'_, D> {
                 && counts.keys > counts.stuck_keys
                 && replica.parked().is_any_due(self.turn.now + self.turn.settings.options.deadline / 2)
             {
-                replica.router.note_progress(self.turn);
+                router.note_progress(self.turn);
                 self.groups.worked.push(number);
             }
             if has_work {
@@ -261,7 +227,7 @@ impl<D: Disk> Intake<'_, D> {
     }
 }
 
-/// Whether a request has a higher number than the `last` one of its origin. The annexes of one round rely on that, and requests
+/// Whether a request has a higher number than the `last` one of its origin. The metadata of one round relies on that, and requests
 /// that were parked come in the order of their ages.
 fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
     let Some((node, sequence)) = head.reply_to.origin() else { return true };

@@ -17,11 +17,11 @@ mod screening;
 mod time;
 
 use net::slot::Redirect;
-use raft::{NodeId, Time};
+use raft::{EntryId, GroupId, NodeId, Standing, Time};
 use runtime::Disk;
 
-use super::Groups;
-use super::router::{Cause, Hop, Target};
+use super::router::{Cause, Hop, Router, Target};
+use super::{Groups, Replica};
 use crate::request::{
     Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Retry, Unanswered, encoded,
 };
@@ -44,15 +44,15 @@ impl<D: Disk> Intake<'_, D> {
     /// Sends each request on its way. Those of one group keep their order.
     pub(crate) fn dispatch(&mut self, requests: &[Offer<'_>]) {
         let Some((first, _)) = requests.first() else { return };
-        if let Some(number) = self.groups.number_of(first.group)
+        if self.groups.router(first.group).is_some()
             && requests.iter().all(|(head, _)| head.group == first.group)
         {
-            return self.offer(number, requests);
+            return self.offer(first.group, requests);
         }
         let mut buckets = std::mem::take(&mut self.groups.buckets);
         for (place, &(head, body)) in requests.iter().enumerate() {
-            match self.groups.number_of(head.group) {
-                Some(number) => buckets.add(number, place),
+            match self.groups.router(head.group) {
+                Some(_) => buckets.add(head.group, place),
                 None if !self.groups.hosts(head.group) => send_to_owner(self.turn, (head, body)),
                 None if self.groups.table.is_retired(head.group) => {
                     self.turn.answers.retry((head, body), Retry::Outdated)
@@ -63,81 +63,78 @@ impl<D: Disk> Intake<'_, D> {
         }
         let mut of_group = Offers::new();
         for some in buckets.touched.chunks(PREFETCHED_GROUPS) {
-            self.log.prefetch(some.iter().map(|number| self.groups[*number].group));
-            for number in some {
+            self.log.prefetch(some.iter().copied());
+            for group in some {
                 of_group.clear();
-                of_group.extend(buckets.by_replica[*number].drain(..).map(|place| requests[place as usize]));
-                self.offer(*number, &of_group);
+                of_group.extend(
+                    buckets.by_group[group.0 as usize].drain(..).map(|place| requests[place as usize]),
+                );
+                self.offer(*group, &of_group);
             }
         }
         buckets.touched.clear();
         self.groups.buckets = buckets;
     }
 
-    /// Offers one request to a replica of this shard.
+    /// Offers one request to a group of this shard.
     fn offer_one(&mut self, request: Offer<'_>) {
-        if let Some(number) = self.groups.number_of(request.0.group) {
-            self.offer(number, &[request]);
+        if self.groups.router(request.0.group).is_some() {
+            self.offer(request.0.group, &[request]);
         }
     }
 
-    /// Offers the requests that waited for their replicas to start.
+    /// Offers the requests that waited for their groups to start.
     pub(crate) fn offer_unstarted(&mut self) {
         self.groups.unstarted.take_held().iter().for_each(|request| self.dispatch(&[request.offer()]));
     }
 
     /// Has a group's requests led or forwarded, and holds the rest.
-    fn offer(&mut self, number: usize, requests: &[Offer<'_>]) {
+    fn offer(&mut self, group: GroupId, requests: &[Offer<'_>]) {
         let admitted: Vec<Offer<'_>>;
         let mut requests = requests;
         if let Some(leader) =
-            self.groups.replicas[number].leader_mut().filter(|leader| leader.has_turned_away())
+            self.groups.parts(group).0.and_then(Replica::leader_mut).filter(|leader| leader.has_turned_away())
         {
             let back: Vec<Offer<'_>>;
             (back, admitted) = requests.iter().partition(|(head, _)| leader.turns_away(head.reply_to));
             back.into_iter().for_each(|request| self.turn.answers.retry(request, Retry::Order));
             requests = &admitted;
         }
-        let sent = self.send_to_leader(number, requests);
-        let replica = &mut self.groups[number];
+        let sent = self.send_to_leader(group, requests);
         for &request @ (head, body) in &requests[sent..] {
-            // Only a request's origin knows where to send it next.
-            if head.is_forwarded && !replica.may_lead(head) {
-                self.turn.answers.retry(request, Retry::NotLeader);
-            } else if head.is_forwarded && replica.router.is_full() {
-                replica.as_leader().turn_away(head.reply_to);
-                self.turn.answers.retry(request, Retry::NoRoom);
-            } else {
-                replica.router.hold(Request { head: *head, bytes: encoded(body) });
+            let (replica, router) = self.groups.parts(group);
+            match replica.filter(|replica| replica.may_lead(head)) {
+                // Only a request's origin knows where to send it next.
+                None if head.is_forwarded => self.turn.answers.retry(request, Retry::NotLeader),
+                Some(replica) if head.is_forwarded && router.is_full() => {
+                    replica.as_leader().turn_away(head.reply_to);
+                    self.turn.answers.retry(request, Retry::NoRoom);
+                }
+                _ => router.hold(Request { head: *head, bytes: encoded(body) }),
             }
         }
     }
 
     /// Sends requests to the leader as far as it has room, and returns how many. None overtakes a held one.
-    fn send_to_leader(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        self.groups.mark_dirty(number);
-        self.groups.follow_core(self.log, number);
-        let (me, replica) = (self.turn.node(), &mut self.groups[number]);
-        let target = replica
-            .target(self.turn)
-            .filter(|to| !replica.router.has_held() && replica.router.is_open_to(*to));
-        if target.is_some() {
-            replica.router.set_cause(Cause::NoLeader);
+    fn send_to_leader(&mut self, group: GroupId, requests: &[Offer<'_>]) -> usize {
+        let number = self.groups.number_of(group);
+        self.groups.mark_group(group);
+        number.into_iter().for_each(|number| self.groups.follow_core(self.log, number));
+        let (replica, router) = self.groups.parts(group);
+        let target = target_of(replica.as_deref(), router, self.turn);
+        let Some(target) = target.filter(|to| !router.has_held() && router.is_open_to(*to)) else { return 0 };
+        router.set_cause(Cause::NoLeader);
+        let Some((number, replica)) = number.zip(replica).filter(|_| target.node == self.turn.node()) else {
+            return self.forward(group, target, requests);
+        };
+        let current = requests.iter().take_while(|(head, _)| replica.may_lead(head)).count();
+        let led = self.lead(number, &requests[..current]);
+        self.groups.led += led as u64;
+        // Clients that follow redirections come to the leader, so they attract no group.
+        if self.turn.settings.options.redirect != Redirect::Moved {
+            self.count_demand(number, &requests[..led]);
         }
-        match target {
-            Some(target) if target.node == me => {
-                let current = requests.iter().take_while(|(head, _)| replica.may_lead(head)).count();
-                let led = self.lead(number, &requests[..current]);
-                self.groups.led += led as u64;
-                // Clients that follow redirections come to the leader, so they attract no group.
-                if self.turn.settings.options.redirect != Redirect::Moved {
-                    self.count_demand(number, &requests[..led]);
-                }
-                led
-            }
-            Some(target) => self.forward(number, target, requests),
-            None => 0,
-        }
+        led
     }
 
     /// Counts at which nodes the requests of a leader arrived.
@@ -151,81 +148,103 @@ impl<D: Disk> Intake<'_, D> {
     }
 
     /// Has a group's router forward requests, and returns how many it has taken.
-    fn forward(&mut self, number: usize, target: Target, requests: &[Offer<'_>]) -> usize {
-        let replica = &mut self.groups.replicas[number];
-        let Some(link) = self.peers.for_group(target.node, replica.group) else { return 0 };
-        let unix_ms = replica.unix_ms(self.peers, self.turn.now).unwrap_or(0);
+    fn forward(&mut self, group: GroupId, target: Target, requests: &[Offer<'_>]) -> usize {
+        let Some(link) = self.peers.for_group(target.node, group) else { return 0 };
         if target.is_guest && self.turn.directory.has_tracking_clients() {
-            replica.poll(self.turn, self.peers);
+            self.groups.poll(self.turn, self.peers, group);
         }
-        let hop =
-            Hop { target, link, unix_ms, standing: replica.raft.standing(), has_locks: replica.has_locks };
-        let (count, lacks_room) = replica.router.forward(self.turn, self.peers, hop, requests);
+        let (replica, router) = self.groups.parts(group);
+        // The requests of a guest depend on none of these.
+        let (unix_ms, standing, has_locks) = replica.map_or((None, Standing::Joining, false), |replica| {
+            (replica.unix_ms(self.peers, self.turn.now), replica.raft.standing(), replica.has_locks())
+        });
+        let hop = Hop { target, link, unix_ms: unix_ms.unwrap_or(0), standing, has_locks };
+        let (count, lacks_room) = router.forward(self.turn, self.peers, hop, requests);
         self.groups.lacked_room |= lacks_room;
         count
     }
 
     /// Asks a leader about the forwarded writes that are in doubt.
-    fn resolve_doubts(&mut self, number: usize, target: Target) {
-        let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
+    fn resolve_doubts(&mut self, group: GroupId, target: Target) {
+        let ((replica, router), now) = (self.groups.parts(group), self.turn.now);
         let head = RequestHead::new(
-            replica.group,
+            group,
             Kind::Control,
             ReplyTo::Nobody,
             Time(now.0 + self.turn.settings.deadline_us),
         );
-        match replica.router.forwarded().inquiry(target.term.unwrap_or(replica.raft.term())) {
-            _ if replica.router.is_backing_off(target.node, now) => {}
-            None => replica.router.ask_for_fence(self.peers, target, head),
-            Some(inquiry) if target.node == self.turn.node() => replica
-                .router
-                .take_own_outcomes(replica.outcomes(target.node, inquiry), &mut self.turn.answers),
-            Some(inquiry) => replica.router.inquire(self.peers, target, head, inquiry),
+        let own_term = replica.as_ref().map(|replica| replica.raft.term());
+        let term = target.term.or(own_term).or(router.guest().map(|guest| guest.bulletin.term));
+        match (router.forwarded().inquiry(term.unwrap_or_default()), replica) {
+            _ if router.is_backing_off(target.node, now) => {}
+            (None, _) => router.ask_for_fence(self.peers, target, head),
+            (Some(inquiry), Some(replica)) if target.node == self.turn.node() => {
+                router.take_own_outcomes(replica.outcomes(target.node, inquiry), &mut self.turn.answers)
+            }
+            (Some(inquiry), _) => router.inquire(self.peers, target, head, inquiry),
         }
     }
 
     /// Handles the answer of the node `from` to a forwarded request.
-    pub(crate) fn handle_reply(&mut self, from: NodeId, answered: Answered<'_>) {
-        if let Some(number) = self.groups.number_of(answered.head.group) {
-            self.groups[number].router.handle_reply(self.turn, from, answered);
-            self.groups.mark_dirty(number);
+    pub(crate) fn handle_reply(&mut self, from: NodeId, group: GroupId, answered: Answered<'_>) {
+        if let Some(hosted) = self.groups.hosted.get_mut(group) {
+            hosted.router.handle_reply(self.turn, from, answered);
+            self.groups.mark_group(group);
         }
     }
 
     /// Handles a forwarded request that gets no answer.
-    pub(crate) fn handle_unanswered(&mut self, request: Unanswered) {
-        if let Some(number) = self.groups.number_of(request.head.group) {
-            self.groups[number].router.handle_unanswered(request, &mut self.turn.answers);
-            self.groups.mark_dirty(number);
+    pub(crate) fn handle_unanswered(&mut self, group: GroupId, request: Unanswered) {
+        if let Some(hosted) = self.groups.hosted.get_mut(group) {
+            hosted.router.handle_unanswered(request, &mut self.turn.answers);
+            self.groups.mark_group(group);
         }
     }
 
-    /// Offers a replica's held requests again, while its leader takes them.
-    pub(crate) fn retry_held(&mut self, number: usize) {
-        self.groups.replicas[number].settle_route(&mut self.turn.answers);
-        loop {
-            let (replica, now) = (&mut self.groups.replicas[number], self.turn.now);
-            if replica.has_woken() {
-                replica.unpark();
+    /// Gives the dirty groups without a replica their turn.
+    #[inline]
+    pub(crate) fn visit_absent(&mut self) {
+        while let Some(group) = self.groups.dirty_absent.first().copied() {
+            self.retry_held(group);
+            self.groups.follow_share(self.turn, group, Default::default());
+            self.groups.dirty_absent.remove(&group); // last, since sending marks the group again
+            #[cfg(feature = "simulation")]
+            if runtime::probe::is_on() {
+                self.groups.touched.push(group);
             }
-            if !replica.router.has_held() && !replica.router.forwarded().is_stalled() {
+        }
+    }
+
+    /// Offers a group's held requests again, while its leader takes them.
+    pub(crate) fn retry_held(&mut self, group: GroupId) {
+        let (mut replica, mut router) = self.groups.parts(group);
+        match &mut replica {
+            Some(replica) => _ = replica.settle_route(router, &mut self.turn.answers),
+            None if router.forwarded().is_empty() => {}
+            None => _ = router.settle(EntryId::ZERO, &mut self.turn.answers),
+        }
+        loop {
+            if let Some(replica) = replica.as_mut().filter(|replica| replica.has_woken()) {
+                replica.unpark(router);
+            }
+            if !router.has_waiting() {
                 return;
             }
-            let Some(target) = replica.target(self.turn) else { return };
-            if !replica.router.is_open_to(target) || replica.router.is_backing_off(target.node, now) {
-                return self.resolve_doubts(number, target);
+            let Some(target) = target_of(replica.as_deref(), router, self.turn) else { return };
+            if !router.is_open_to(target) || router.is_backing_off(target.node, self.turn.now) {
+                return self.resolve_doubts(group, target);
             }
-            let (mut some, rest) = replica.router.take_portion();
-            let sent = self.send_to_leader(number, &some.iter().map(Request::offer).collect::<Offers<'_>>());
-            let replica = &mut self.groups.replicas[number];
-            let goes_back =
-                |request: &&Request| request.head.is_forwarded && !replica.may_lead(&request.head);
-            let back = some[sent..].iter().take_while(goes_back).count();
+            let (mut some, rest) = router.take_portion();
+            let sent = self.send_to_leader(group, &some.iter().map(Request::offer).collect::<Offers<'_>>());
+            (replica, router) = self.groups.parts(group);
+            let may_lead = |head| replica.as_ref().is_some_and(|replica| replica.may_lead(head));
+            let back =
+                some[sent..].iter().take_while(|it| it.head.is_forwarded && !may_lead(&it.head)).count();
             some.drain(..sent + back)
                 .skip(sent)
                 .for_each(|it| self.turn.answers.retry(it.offer(), Retry::NotLeader));
-            let has_room = some.is_empty() || back > 0 || replica.has_woken();
-            replica.router.put_back(some, rest);
+            let has_room = some.is_empty() || back > 0 || replica.as_deref().is_some_and(Replica::has_woken);
+            router.put_back(some, rest);
             if !has_room {
                 return;
             }
@@ -237,12 +256,20 @@ impl<D: Disk> Intake<'_, D> {
         if std::mem::take(&mut self.groups.lacked_room) {
             for place in 0..self.groups.waiting.len() {
                 let number = self.groups.waiting[place];
-                if self.groups[number].router.has_held() {
+                if self.groups.with_router(number).1.has_held() {
                     self.groups.mark_dirty(number);
                 }
             }
+            let Groups { absent, dirty_absent, hosted, .. } = self.groups;
+            dirty_absent.extend(absent.iter().filter(|group| hosted[**group].router.has_held()));
         }
     }
+}
+
+/// Where the requests of a group go.
+#[inline]
+fn target_of(replica: Option<&Replica>, router: &Router, turn: &Turn) -> Option<Target> {
+    replica.map_or_else(|| router.guest()?.target(), |replica| replica.target(router, turn))
 }
 
 /// Sends a client's request to the shard that has its group. Peers and library calls ask that shard themselves.

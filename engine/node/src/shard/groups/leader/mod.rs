@@ -2,7 +2,9 @@
 
 mod parked;
 
-use raft::{NodeId, Term};
+use std::time::Duration;
+
+use raft::{NodeId, Term, Time};
 
 use crate::app::Obstacle;
 use crate::request::ReplyTo;
@@ -22,6 +24,10 @@ pub(crate) struct Leader {
     /// The incarnation of each follower's disk when this leader first met it.
     disks: Vec<(NodeId, u64)>,
     succession: Succession,
+    /// It reports its voters to group 0 no earlier than this.
+    reports_at: Time,
+    /// It has sent a bulletin.
+    is_announced: bool,
 }
 
 /// Whether the application's locks judge requests.
@@ -82,6 +88,25 @@ impl Leader {
         &mut self.disks
     }
 
+    /// Whether a report to group 0 is due. The next one is due after `interval`.
+    pub(crate) fn may_report(&mut self, now: Time, interval: Duration) -> bool {
+        let is_due = now >= self.reports_at;
+        if is_due {
+            self.reports_at = now + interval;
+        }
+        is_due
+    }
+
+    /// Notes that group 0 has the last report, so that a new one need not wait.
+    pub(crate) fn end_reports(&mut self) {
+        self.reports_at = Time(0);
+    }
+
+    /// Notes that its first bulletin is sent. False: that has happened before.
+    pub(crate) fn announce(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_announced, true)
+    }
+
     pub(crate) fn has_handed_over(&self) -> bool {
         self.succession != Succession::Unplanned
     }
@@ -103,7 +128,7 @@ impl Leader {
     /// The same for a new request. One that follows no open request ends that state.
     pub(crate) fn turns_away(&mut self, to: ReplyTo) -> bool {
         let Some((node, _)) = to.origin() else { return false };
-        self.turned_away.retain(|other| *other != node || to.trace().awaited > 0);
+        self.turned_away.retain(|other| *other != node || to.routing().awaited > 0);
         self.is_turned_away(to)
     }
 
@@ -117,7 +142,7 @@ impl Leader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::Trace;
+    use crate::request::Routing;
 
     #[test]
     fn an_origin_that_was_turned_away_is_served_again_from_its_first_request_on() {
@@ -126,7 +151,7 @@ mod tests {
             shard: 0,
             is_speculative: false,
             sequence: 0,
-            trace: Trace { term_tag: 1, awaited, ..Trace::default() },
+            routing: Routing { term_tag: 1, awaited, ..Routing::default() },
         };
         let mut leader = Leader::default();
         leader.turn_away(to(2, 1));

@@ -15,9 +15,10 @@ fn source_of(to: ReplyTo) -> Source {
 
 /// Whether the origin of a request may have sent it while it still awaited its request `earlier`.
 fn may_follow(to: ReplyTo, earlier: u64) -> bool {
-    let trace = to.trace();
-    let is_awaited = |(_, sequence)| trace.awaited == u16::MAX || trace.oldest_awaited(sequence) <= earlier;
-    trace.awaited > 0 && to.origin().is_some_and(is_awaited)
+    let routing = to.routing();
+    let is_awaited =
+        |(_, sequence)| routing.awaited == u16::MAX || routing.oldest_awaited(sequence) <= earlier;
+    routing.awaited > 0 && to.origin().is_some_and(is_awaited)
 }
 
 /// What a leader keeps for the locks of its application.
@@ -88,7 +89,7 @@ impl Parked {
     /// Drops the requests of a node that has lost its link, and asks for a fence. That node sends them again.
     pub(crate) fn fence(&mut self, asker: ReplyTo) {
         // A backup asks for the end of the log too, while other requests of its node are awaited.
-        let node = asker.origin().filter(|_| asker.trace().awaited == 0).map(|(node, _)| node);
+        let node = asker.origin().filter(|_| asker.routing().awaited == 0).map(|(node, _)| node);
         if node.is_some() && !runtime::mutant!("locks.parked_outlives_fence") {
             self.requests.retain(|(_, request)| source_of(request.head.reply_to).0 != node);
             self.ages.retain(|(other, _), _| *other != node);

@@ -147,7 +147,11 @@ impl Placer<'_> {
         let since = target.filter(|(before, _)| *before == node).map_or(self.turn.now, |(_, since)| since);
         let mut target = could_lead(replica, self.peers, node).then_some((node, since));
         // A transfer would waste the script or the transaction that runs.
-        let is_working = replica.router.has_seen_work(self.turn.now)
+        let is_working = self
+            .groups
+            .hosted
+            .get(replica.group)
+            .is_some_and(|group| group.router.has_seen_work(self.turn.now))
             || replica.leader().is_some_and(|leader| leader.has_long_work());
         if target.is_some() && !is_working && self.turn.now.saturating_sub(since) >= delay {
             target = None;

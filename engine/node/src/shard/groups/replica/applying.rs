@@ -17,6 +17,7 @@ use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Outcome, ReplyTo};
 use crate::shard::answers::Answers;
+use crate::shard::groups::router::Router;
 
 /// The most that a replica applies in one turn: about a millisecond of small commands.
 const APPLY_BYTES_PER_TURN_MAX: usize = 1 << 20;
@@ -45,10 +46,18 @@ pub(crate) enum Applying {
 }
 
 impl Replica {
+    /// Forgets the results of this turn's tasks, which the next entry outdates. Returns whether it can [apply](Replica::apply).
+    #[inline]
+    pub(crate) fn begin_applying(&mut self) -> bool {
+        (self.has_resumed, self.decisions.ready) = (false, None);
+        !self.has_stopped() && !self.is_busy() && !self.is_loading && !self.needs_blocks
+    }
+
     /// Applies the entries that are committed and visible, and answers their writes and the reads between
     /// them. With `only_reads` it applies nothing.
     pub(crate) fn apply<D: Disk>(
         &mut self,
+        router: &mut Router,
         log: &Log<D>,
         level: Level,
         only_reads: bool,
@@ -58,7 +67,7 @@ impl Replica {
         if let Some((id, _)) = self.raft.take_reads() {
             self.reads.confirm(id);
         }
-        let (mut applied_bytes, share_end) = (0, self.share_end());
+        let (mut applied_bytes, share_end) = (0, self.share_end(router));
         let stop = loop {
             if only_reads || self.skips.is_waiting() {
                 break Applying::Done;
@@ -68,7 +77,7 @@ impl Replica {
             }
             if let Some(slice) = self.loaded.pop_front() {
                 applied_bytes += slice.len();
-                if self.apply_entries(&slice, level, answers) {
+                if self.apply_entries(router, &slice, level, answers) {
                     continue;
                 }
                 self.loaded.push_front(slice);
@@ -86,7 +95,7 @@ impl Replica {
             match log.cached(self.group, next, to.min(share_end), APPLY_SLICE_BYTES, slices) {
                 Cached::Hit { bytes, .. } => {
                     applied_bytes += bytes;
-                    if !slices.drain(..).all(|slice| self.apply_entries(&slice, level, answers)) {
+                    if !slices.drain(..).all(|slice| self.apply_entries(router, &slice, level, answers)) {
                         break Applying::More;
                     }
                 }
@@ -99,18 +108,22 @@ impl Replica {
             _ if self.has_stopped() || self.skips.is_waiting() => Applying::Done,
             _ if self.needs_blocks => Applying::NeedsBlocks,
             _ if self.is_busy() => Applying::Done,
-            stop if all => stop,
+            stop if all => {
+                self.is_loading = matches!(stop, Applying::NotCached(_));
+                stop
+            }
             _ => Applying::More,
         }
     }
 
     /// The last entry that this turn may apply. A follower without requests of its own takes short steps, because the leader waits
     /// for its next write and acknowledgement, which leave between turns.
-    fn share_end(&self) -> Index {
+    fn share_end(&self, router: &Router) -> Index {
         let (applied, committed) = (self.raft.applied_index(), self.raft.committed());
         let yields = !self.raft.is_leader()
             && committed.0 <= applied.0 + FOLLOWER_LAG_MAX
-            && self.router.forwarded().is_empty()
+            && router.forwarded().is_empty()
+            && !router.has_held()
             && !self.has_waiting();
         if yields { Index(applied.0 + FOLLOWER_SHARE) } else { committed }
     }
@@ -118,7 +131,13 @@ impl Replica {
     /// Applies the committed entries in `bytes` that follow the applied index. False: it stopped early,
     /// because the turn's answers are full, a block is missing, a skip is undecided, or the replica is
     /// busy or has stopped.
-    fn apply_entries(&mut self, bytes: &Buffer, level: Level, answers: &mut Answers) -> bool {
+    fn apply_entries(
+        &mut self,
+        router: &mut Router,
+        bytes: &Buffer,
+        level: Level,
+        answers: &mut Answers,
+    ) -> bool {
         let committed = self.raft.committed();
         let mut applied = self.raft.applied_index();
         let mut entries = raft::entries(bytes, Check::Shape);
@@ -135,10 +154,10 @@ impl Replica {
             }
             assert_eq!(entry.id.index.0, applied.0 + 1, "{}: entries apply in order", self.group);
             if entry.kind == EntryKind::Noop {
-                self.retry_lost(entry.id.term, answers);
+                self.retry_lost(router, entry.id.term, answers);
                 self.inherit(entry.id);
-            } else if !entry.annex.is_empty() && !self.router.forwarded().is_empty() {
-                self.claim(&entry, answers);
+            } else if !entry.metadata.is_empty() && !router.forwarded().is_empty() {
+                self.claim(router, &entry, answers);
             }
             let is_own_term = entry.id.term == self.raft.term();
             if !self.serve_reads(Proof::Before(entry.id), answers)
@@ -156,7 +175,7 @@ impl Replica {
             }
             prefetched -= 1;
             if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
-                if !self.apply_command(&entry, bytes, level, answers) {
+                if !self.apply_command((&entry, self.writer_of(router, &entry)), bytes, level, answers) {
                     if self.needs_blocks {
                         self.probe_entries(bytes, level, answers.lookups());
                     }
@@ -191,12 +210,12 @@ impl Replica {
     #[inline]
     fn apply_command(
         &mut self,
-        entry: &Entry<'_>,
+        (entry, writer): (&Entry<'_>, Option<Writer>),
         bytes: &Buffer,
         level: Level,
         answers: &mut Answers,
     ) -> bool {
-        let (id, command, writer) = (entry.id, entry.command, self.writer_of(entry));
+        let (id, command) = (entry.id, entry.command);
         if let Some(feed) = &mut self.feed {
             feed.begin(entry);
         }
@@ -279,7 +298,7 @@ impl Replica {
     /// The writer of a committed entry. Those whose entries it has replaced are refused.
     #[inline]
     fn take_waiter(&mut self, id: EntryId, answers: &mut Answers) -> ReplyTo {
-        self.waiters.take(id, |lost| answers.fail(lost, lost.unapplied(Outcome::Refused)))
+        self.waiters.take(id, |lost| answers.retry_or_refuse(lost))
     }
 
     #[inline]
@@ -323,10 +342,27 @@ impl Replica {
         }
     }
 
-    /// Whether requests wait for the replay of its log, and that replay is reading entries from disk.
-    pub(crate) fn is_urgent(&self) -> bool {
-        let is_reading = !self.needs_blocks && (self.is_loading || !self.loaded.is_empty());
-        is_reading && self.is_replaying() && self.has_waiting()
+    /// Whether the replay of its log is reading entries from disk.
+    pub(crate) fn is_reading_back(&self) -> bool {
+        !self.needs_blocks && (self.is_loading || !self.loaded.is_empty()) && self.is_replaying()
+    }
+
+    /// Takes the entries that were [not cached](Applying::NotCached), or none if reading them has failed.
+    pub(crate) fn end_loading(&mut self, entries: impl IntoIterator<Item = Buffer>) {
+        self.is_loading = false;
+        self.loaded.extend(entries);
+    }
+
+    pub(crate) fn needs_blocks(&self) -> bool {
+        self.needs_blocks
+    }
+
+    pub(crate) fn await_blocks(&mut self) {
+        self.needs_blocks = true;
+    }
+
+    pub(crate) fn blocks_are_loaded(&mut self) {
+        self.needs_blocks = false;
     }
 
     /// Runs the entries after the next one, as far as `bytes` has them, only to request the blocks that they miss.

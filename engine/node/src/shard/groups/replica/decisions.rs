@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use raft::{EntryId, Term};
 
-use super::annexes::Unlogged;
+use super::metadata::Unlogged;
 use super::task::Decision;
 
 /// The answer of a decided command, and the command's entry.
@@ -29,7 +29,7 @@ impl Answer {
 #[derive(Default)]
 pub(crate) struct Decisions {
     pub(crate) answers: VecDeque<Answer>,
-    /// The answers to traced requests that no entry has yet, oldest first.
+    /// The answers to identified requests that no entry has yet, oldest first.
     pub(crate) unlogged: Vec<Unlogged>,
     /// Messages that are ready to be published.
     pub(crate) published: Vec<Vec<u8>>,

@@ -7,28 +7,28 @@ use raftlog::{Cached, Log};
 use runtime::Disk;
 
 use super::Replica;
-use crate::request::{Kind, Lane, Outcome, ReplyTo, Request, RequestHead};
+use crate::request::{Kind, Lane, ReplyTo, Request, RequestHead};
 use crate::shard::answers::Answers;
-use crate::shard::groups::router::Gate;
+use crate::shard::groups::router::{Gate, Router};
 
 impl Replica {
     /// Handles the loss of leadership.
-    pub(crate) fn stepped_down<D: Disk>(&mut self, log: &Log<D>) {
-        self.time.index = Index::ZERO; // that entry may never be applied
+    pub(crate) fn stepped_down<D: Disk>(&mut self, router: &mut Router, log: &Log<D>) {
+        self.time.entry.index = Index::ZERO; // that entry may never be applied
         self.decisions.unlogged.clear();
-        self.unpark();
+        self.unpark(router);
         self.leader = None;
         self.keep_entries(log);
-        self.defer_reads();
+        self.defer_reads(router);
     }
 
     /// Has the reads that precede writes wait for those. The other reads are retried at the new leader, behind the writes that
     /// turn out to be lost.
-    pub(super) fn defer_reads(&mut self) {
+    pub(super) fn defer_reads(&mut self, router: &mut Router) {
         let reads = self.deferred_reads.keep(self.reads.take_all(), self.waiters.newest_write());
-        self.router.hold_in_front(reads);
+        router.hold_in_front(reads);
         let is_in_doubt = !self.waiters.is_empty() || !self.deferred_reads.is_empty();
-        self.router.set_gate(if is_in_doubt { Gate::AwaitsOwnWrites } else { Gate::Open });
+        router.set_gate(if is_in_doubt { Gate::AwaitsOwnWrites } else { Gate::Open });
     }
 
     /// Keeps the entries that writers wait for, before those of another leader replace them in the log.
@@ -43,9 +43,9 @@ impl Replica {
     }
 
     /// Retries the requests that wait for entries of the terms before `term`, whose first entry is applied next.
-    pub(super) fn retry_lost(&mut self, term: Term, answers: &mut Answers) {
+    pub(super) fn retry_lost(&mut self, router: &mut Router, term: Term, answers: &mut Answers) {
         let is_own_term = self.waiters.oldest().is_some_and(|oldest| oldest.term >= term);
-        if self.router.gate() == Gate::Open || is_own_term || runtime::mutant!("write.lost_is_refused") {
+        if router.gate() == Gate::Open || is_own_term || runtime::mutant!("write.lost_is_refused") {
             return;
         }
         let kept = std::mem::take(&mut self.kept);
@@ -74,20 +74,16 @@ impl Replica {
             match bytes.filter(|_| !is_forwarded) {
                 Some(bytes) => again.push((waiter.id, Request { head, bytes })),
                 // An entry that had left the log's cache was not kept.
-                None => answers.fail(waiter.to, waiter.to.unapplied(Outcome::Refused)),
+                None => answers.retry_or_refuse(waiter.to),
             }
         }
         runtime::mark!("write.lost_and_retried", !again.is_empty());
         for (at, request) in self.deferred_reads.take_before(term) {
             let to = request.head.reply_to;
-            if request.head.is_forwarded {
-                answers.fail(to, to.unapplied(Outcome::Refused))
-            } else {
-                again.push((at, request))
-            }
+            if request.head.is_forwarded { answers.retry_or_refuse(to) } else { again.push((at, request)) }
         }
         // A read stands behind the write of its index.
         again.sort_by_key(|(at, _): &(EntryId, Request)| at.index);
-        self.router.hold_in_front(again.into_iter().map(|(_, request)| request).collect());
+        router.hold_in_front(again.into_iter().map(|(_, request)| request).collect());
     }
 }

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::machine::Machine;
 use crate::app::Addressee;
 use crate::request::control::Inquiry;
-use crate::request::feed::{Changes, Outcomes, Poll, Portion, Traced};
+use crate::request::feed::{Changes, Outcomes, Poll, Portion, RequestId};
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
 
 /// Events are kept for one to two times this long, and a poll for this long.
@@ -30,7 +30,7 @@ struct Event {
     index: Index,
     addressee: Addressee,
     /// The request of its entry, if that was forwarded.
-    origin: Option<(NodeId, Traced)>,
+    origin: Option<(NodeId, RequestId)>,
     bytes: Box<[u8]>,
 }
 
@@ -54,7 +54,7 @@ struct Applying {
     sequence: u64,
     window: Option<u64>,
     is_decided: bool,
-    /// The reply in its annex.
+    /// The reply in its metadata.
     decided: Option<Vec<u8>>,
 }
 
@@ -133,7 +133,7 @@ impl Feed {
 
     /// Notes the origin of the next entry.
     pub(super) fn begin(&mut self, entry: &Entry<'_>) {
-        self.applying = Origin::read(entry.annex).map(|origin| {
+        self.applying = Origin::read(entry.metadata).map(|origin| {
             let Origin { node, sequence, window, is_decided, .. } = origin;
             let own = origin.answers().find(|(of, _)| *of == sequence && window.is_some());
             Applying { node, sequence, window, is_decided, decided: own.map(|(_, reply)| reply.to_vec()) }
@@ -159,7 +159,7 @@ impl Feed {
     pub(super) fn keep_events(
         &mut self,
         index: Index,
-        origin: Option<(NodeId, Traced)>,
+        origin: Option<(NodeId, RequestId)>,
         machine: &mut Machine,
     ) {
         machine.change(|machine| {
@@ -290,10 +290,10 @@ impl Feed {
                 break;
             }
             (bytes, last) = (bytes + event.weight(), event.index);
-            let traced = event.origin.filter(|(of, _)| *of == node).map(|(_, traced)| traced);
+            let identified = event.origin.filter(|(of, _)| *of == node).map(|(_, identified)| identified);
             match event.addressee {
                 Addressee::State => has_state = true,
-                _ => portion.events.push((traced, event.bytes.to_vec())),
+                _ => portion.events.push((identified, event.bytes.to_vec())),
             }
         }
         let state = has_state.then(|| machine.inspect(|machine| machine.relay_state())).flatten().flatten();

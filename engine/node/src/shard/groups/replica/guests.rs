@@ -1,12 +1,12 @@
-//! What a replica does for the guests of its group, and while its own node is one.
+//! What a replica does for the guests of its group.
 
 use raft::{EntryId, NodeId, Time};
 
-use super::Replica;
-use crate::app::Fed;
+use super::feed::Feed;
+use super::{Holding, Replica};
 use crate::request::bulletin::Bulletin;
 use crate::request::control::Inquiry;
-use crate::request::feed::Outcomes;
+use crate::request::feed::{Outcomes, Poll, Portion};
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
 
@@ -25,33 +25,40 @@ impl Replica {
             config: self.raft.config(),
             is_config_committed: self.raft.is_config_committed(),
             bytes: turn.directory.groups.bytes(self.group),
-            dataset: self.dataset,
-            counts: self.measured.0.clone(),
+            dataset: self.dataset(),
+            counts: self.counts().clone(),
         }
     }
 
-    /// Makes the node a guest, which begins with what this replica knows.
-    pub(crate) fn become_guest(&mut self, turn: &Turn) {
-        self.router.become_guest(turn, self.group, self.raft.leader(), self.bulletin(turn));
+    pub(crate) fn holding(&self) -> Holding {
+        self.holding
     }
 
-    /// Ends the node's time as a guest if it can. Returns the events that its clients lack.
-    pub(crate) fn end_as_guest(&mut self, turn: &Turn) -> Option<Fed> {
-        let applied = self.raft.applied_index();
-        self.router.end_as_guest(turn, applied, |poll| {
-            Some(self.feed.as_ref()?.portion(
-                turn.node(),
-                poll,
-                poll.after..=applied,
-                usize::MAX,
-                &self.machine,
-            ))
-        })
+    /// Takes its holding from the table, and the node that a move brings into the group. Returns whether the holding is a new one.
+    pub(crate) fn set_holding(&mut self, holding: Holding, receiver: Option<NodeId>) -> bool {
+        self.receiver = receiver;
+        if std::mem::replace(&mut self.holding, holding) == holding {
+            return false;
+        }
+        // The entry of a paused task is in no feed.
+        let after = if self.is_busy() {
+            EntryId::new(self.raft.term(), self.raft.applied_index().next())
+        } else {
+            self.applied()
+        };
+        self.feed =
+            holding.is_placed().then(|| self.feed.take().unwrap_or_else(|| Box::new(Feed::new(after))));
+        true
     }
 
-    /// Has a guest poll its leader.
-    pub(crate) fn poll(&mut self, turn: &Turn, peers: &mut Peers) {
-        self.router.poll(turn, peers, self.holding.stays());
+    /// The events that the clients of its own node lack when the node ceases to be a guest.
+    pub(crate) fn own_portion(&self, poll: Poll) -> Option<Portion> {
+        let entries = poll.after..=self.raft.applied_index();
+        Some(self.feed.as_ref()?.portion(self.raft.node(), poll, entries, usize::MAX, &self.machine))
+    }
+
+    pub(crate) fn add_poll(&mut self, now: Time, guest: NodeId, poll: Poll) {
+        self.feed.iter_mut().for_each(|feed| feed.add_poll(now, guest, poll));
     }
 
     /// Answers the inquiry of a guest at this leader.

@@ -45,4 +45,9 @@ impl Replica {
             queries.into_iter().for_each(|bytes| self.deferred_reads.add(before, Request { head, bytes }));
         }
     }
+
+    /// Keeps the handover of the leader that it is to succeed.
+    pub(crate) fn keep_handover(&mut self, handover: Handover) {
+        self.inherited = Some(Box::new(handover));
+    }
 }

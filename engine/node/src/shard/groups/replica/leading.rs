@@ -6,7 +6,7 @@ use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Time};
 use raftlog::Log;
 use runtime::Disk;
 
-use super::annexes::Annexes;
+use super::metadata::Metadata;
 use super::reads::{Confirmation, Position};
 use super::waiters::Waiter;
 use super::{Replica, record_bytes_max};
@@ -71,12 +71,12 @@ impl Replica {
         unix_ms: u64,
         mut requests: impl Iterator<Item = Option<Vec<u8>>>,
     ) -> Option<Vec<u8>> {
-        if self.due_ms > unix_ms {
+        if self.time.due_ms > unix_ms {
             None
-        } else if self.time.index == Index::ZERO {
+        } else if self.time.entry.index == Index::ZERO {
             requests.find_map(|request| self.own_command(unix_ms, Matter::Due(request.as_deref())))
-        } else if self.has_locks
-            && self.time.unix_ms < unix_ms
+        } else if self.has_locks()
+            && self.time.entry.unix_ms < unix_ms
             && !runtime::mutant!("time.waits_for_its_entry")
         {
             requests.find_map(|request| self.own_command(unix_ms, Matter::Expiry(&request?)))
@@ -136,8 +136,8 @@ impl Replica {
     ) -> Led {
         let commands =
             requests.iter().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
-        let mut annexes = Annexes::default();
-        let (count, bytes) = self.measure(commands, &mut annexes);
+        let mut metadata = Metadata::default();
+        let (count, bytes) = self.size_entries(commands, &mut metadata);
         let leased = self.raft.lease_holds(now);
         let mut next = Index(self.raft.last().0 + 1);
         let mut space: &mut [u8] = &mut [];
@@ -149,7 +149,7 @@ impl Replica {
                 Err(ProposeError::Full | ProposeError::Transferring) => return Led::Full,
             };
             next = first.index;
-            annexes.remove_logged(&mut self.decisions.unlogged);
+            metadata.remove_logged(&mut self.decisions.unlogged);
             self.growth.append(self.raft.applied_index(), next.previous(), bytes as u64);
         }
         let mut written = 0;
@@ -158,14 +158,14 @@ impl Replica {
             match head.kind {
                 Kind::Write if writes == Writes::Logged => {
                     let id = EntryId { term, index: next };
-                    let (command_bytes, annex) = (body.encoded_bytes(), annexes.of(written));
+                    let (command_bytes, own) = (body.encoded_bytes(), metadata.of(written));
                     if space.is_empty() {
                         let (count, bytes) =
-                            next_record_size(&requests[at..], (&annexes, written), record_bytes_max(log));
+                            next_record_size(&requests[at..], (&metadata, written), record_bytes_max(log));
                         space = log.entries_space(self.group, self.incarnation, id, count, bytes);
                     }
                     let (place, rest) =
-                        std::mem::take(&mut space).split_at_mut(entry_bytes(command_bytes, annex));
+                        std::mem::take(&mut space).split_at_mut(entry_bytes(command_bytes, own));
                     space = rest;
                     let spec = EntrySpec {
                         group: self.group,
@@ -173,7 +173,7 @@ impl Replica {
                         id,
                         kind: EntryKind::Command,
                     };
-                    raft::encode_annexed(place, spec, (command_bytes, annex), |out| {
+                    raft::encode_with_metadata(place, spec, (command_bytes, own), |out| {
                         body.encode(out);
                         if let Some(unix_ms) = unix_ms.filter(|_| body.may_need_time()) {
                             machine.inspect(|machine| machine.stamp(out, unix_ms));
@@ -239,35 +239,35 @@ impl Replica {
         Some(())
     }
 
-    /// Makes the annexes of some writes, and returns the count and bytes of their entries.
+    /// Makes the metadata of some writes, and returns the count and bytes of their entries.
     #[inline]
-    fn measure<'a>(
+    fn size_entries<'a>(
         &self,
         writes: impl Iterator<Item = &'a Offer<'a>>,
-        annexes: &mut Annexes,
+        metadata: &mut Metadata,
     ) -> (usize, usize) {
         writes.fold((0, 0), |(count, bytes), &(head, body)| {
-            annexes.add(count, (head, body), &self.decisions.unlogged);
-            (count + 1, bytes + entry_bytes(body.encoded_bytes(), annexes.of(count)))
+            metadata.add(count, (head, body), &self.decisions.unlogged);
+            (count + 1, bytes + entry_bytes(body.encoded_bytes(), metadata.of(count)))
         })
     }
 }
 
 #[inline]
-fn entry_bytes(command_bytes: usize, annex: &[u8]) -> usize {
-    raft::entry_bytes(raft::annexed_bytes(command_bytes, annex.len()))
+fn entry_bytes(command_bytes: usize, metadata: &[u8]) -> usize {
+    raft::entry_bytes(raft::bytes_with_metadata(command_bytes, metadata.len()))
 }
 
 /// The count and bytes of the writes at the front of `requests` that go into one record. A turn's writes may
-/// exceed a segment. `written` is the number of the first among the annexes.
+/// exceed a segment. `written` is the number of the first among the metadata.
 fn next_record_size(
     requests: &[Offer<'_>],
-    (annexes, written): (&Annexes, usize),
+    (metadata, written): (&Metadata, usize),
     bytes_max: usize,
 ) -> (u32, usize) {
     let (mut count, mut bytes) = (0, 0);
     for (_, body) in requests.iter().filter(|(head, _)| head.kind == Kind::Write) {
-        let entry_bytes = entry_bytes(body.encoded_bytes(), annexes.of(written + count as usize));
+        let entry_bytes = entry_bytes(body.encoded_bytes(), metadata.of(written + count as usize));
         if count > 0 && bytes + entry_bytes > bytes_max && !runtime::mutant!("write.turn_is_one_record") {
             break;
         }

@@ -4,11 +4,12 @@ use raft::{ReadId, Time};
 
 use super::Replica;
 use crate::shard::answers::Answers;
+use crate::shard::groups::router::Router;
 
 impl Replica {
     /// Whether the lease still holds at `now`. If not, this turn's lease reads are taken back and retried,
     /// here or at the new leader.
-    pub(crate) fn check_lease(&mut self, now: Time, answers: &mut Answers) -> bool {
+    pub(crate) fn check_lease(&mut self, router: &mut Router, now: Time, answers: &mut Answers) -> bool {
         if self.raft.lease_holds(now) {
             self.reads.settle();
             return true;
@@ -16,9 +17,14 @@ impl Replica {
         let read_id = self.raft.read(now);
         self.reads.retry_tentative(*read_id.as_ref().unwrap_or(&ReadId(0)), |place| answers.cancel(place));
         if read_id.is_err() {
-            self.defer_reads();
+            self.defer_reads(router);
         }
         false
+    }
+
+    /// Whether answers of this turn rely on the lease.
+    pub(crate) fn has_tentative_reads(&self) -> bool {
+        self.reads.has_tentative()
     }
 }
 
@@ -117,6 +123,7 @@ mod tests {
 
         fn apply(&mut self) -> usize {
             self.replica.apply(
+                &mut Router::default(),
                 &self.log,
                 crate::base::level::Level::NEWEST,
                 false,
@@ -142,7 +149,7 @@ mod tests {
         assert_eq!(trio.read(), 1, "no round was needed");
         assert!(trio.replica.reads.has_tentative());
         let after = trio.now + LEASE / 2;
-        assert!(trio.replica.check_lease(after, &mut trio.answers));
+        assert!(trio.replica.check_lease(&mut Router::default(), after, &mut trio.answers));
         assert_eq!(trio.answered(), [DONE]);
     }
 
@@ -152,7 +159,7 @@ mod tests {
         assert_eq!(trio.read(), 1);
         // The thread was suspended after the turn's time was read.
         trio.now = trio.now + LEASE;
-        assert!(!trio.replica.check_lease(trio.now, &mut trio.answers));
+        assert!(!trio.replica.check_lease(&mut Router::default(), trio.now, &mut trio.answers));
         assert_eq!(trio.answered(), [(ReplyTo::Nobody, Outcome::Done)], "the answer does not leave");
         assert_eq!(trio.apply(), 0, "and waits for a round");
         trio.exchange_messages();

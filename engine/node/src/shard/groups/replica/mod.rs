@@ -1,9 +1,9 @@
 //! One replica: a Raft core, an application with its store, and the requests that wait for them. This file has its state and
 //! its steps in Raft. `leading.rs` appends a leader's requests, and `applying.rs` takes committed entries from the log.
 
-pub(crate) mod annexes;
 pub(crate) mod applying;
 mod claiming;
+mod deciding;
 pub(crate) mod decisions;
 mod deferred_reads;
 mod deposed;
@@ -12,21 +12,29 @@ mod group_clock;
 mod growth;
 mod guests;
 mod handing_over;
+#[cfg(feature = "simulation")]
+mod inspection;
 pub(crate) mod leading;
 mod leases;
+mod locking;
 pub(crate) mod machine;
+mod measuring;
+pub(crate) mod metadata;
 mod reading;
 mod reads;
 pub(crate) mod room;
+pub(crate) mod screening;
 mod skipping;
 pub(crate) mod skips;
+mod stopped;
 pub(crate) mod task;
+pub(crate) mod time;
 pub(super) mod waiters;
+mod working;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use net::ranges::RangeVersion;
 use raft::{
@@ -36,116 +44,103 @@ use raft::{
 use raftlog::{BatchSeq, Log};
 use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
-use snapshot::{Attempts, Lookups};
+use snapshot::Attempts;
 
 use super::leader::{Leader, LockTable, Parked};
-use super::router::{Cause, Gate, Router, Target};
-use crate::app::{Conditions, Counts, Dataset, LoggedTime};
-use crate::base::health::Doing;
-use crate::base::level::TRACING;
+use super::router::{Gate, Router, Target};
+use crate::app::Conditions;
+use crate::base::level::REQUEST_IDS;
 use crate::request::control::ControlAnswer;
 use crate::request::handover::Handover;
-use crate::request::{Outcome, ReplyTo, RequestHead, Trace};
+use crate::request::{Outcome, ReplyTo, RequestHead, Routing};
 use crate::shard::answers::Answers;
 use crate::shard::peers::Sender;
 use crate::shard::turn::Turn;
 use decisions::Decisions;
 use deferred_reads::DeferredReads;
 use feed::Feed;
-use group_clock::GroupClock;
 use growth::Growth;
+use locking::Locking;
 use machine::Machine;
+use measuring::{Sizes, Unflushed};
 use reads::ReadQueue;
 use skips::Skips;
-use task::{Ended, Paused, Worker};
+use task::Paused;
+use time::Timekeeping;
 use waiters::Waiters;
 
-/// One group's member on this shard. On a node that does not hold the group it is empty, and has only the router.
+/// One group's member on this shard. Other parts drive its core and its machine, and reach the rest through its methods.
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
-    incarnation: u32,
     pub(crate) raft: Raft,
     pub(crate) machine: Machine,
-    pulse: Pulse,
-    /// The paused task that has its machine.
-    pub(crate) task: Option<Box<Paused>>,
-    /// A paused task has ended in this turn. No script begins before the turn has applied what is ready.
-    pub(crate) has_resumed: bool,
-    /// The answer of the last task. Its memory is reused.
-    pub(crate) reply: Vec<u8>,
-    /// The numbers for metrics, and the memory of its state, as of the last review.
-    pub(crate) measured: (Counts, u64),
-    pub(crate) skips: Skips,
-    /// Its stop has been logged and published.
-    pub(crate) is_stop_reported: bool,
+    /// It is in the list of dirty replicas, and in that of replicas with open requests.
+    pub(super) is_dirty: bool,
+    pub(super) is_listed_waiting: bool,
+
+    incarnation: u32,
     /// The configuration at the last applied entry. A checkpoint records it.
-    pub(crate) config: Rc<Config>,
-    /// When its followers' progress is published next. Zero while it does not lead.
-    pub(crate) publish_followers_at: Time,
-    pub(crate) router: Router,
-    leader: Option<Box<Leader>>,
-    /// Its application has [locks](crate::app::Locks).
-    pub(crate) has_locks: bool,
-    /// It has none, and a slot move would give it some: the last term in which it has made sure of that as the leader.
-    pub(crate) lockless_in: Option<Term>,
-    /// The version of its range when it last opened its locks.
-    pub(crate) range_version: RangeVersion,
-    pub(crate) holding: Holding,
-    /// See [`Sender::receiver`].
-    pub(crate) receiver: Option<NodeId>,
-    pub(crate) feed: Option<Box<Feed>>,
-    /// The last term in which it has sent a bulletin as the leader.
-    pub(crate) announced: Term,
-    /// The last two terms in which it has led, the newer one first.
-    pub(crate) led_terms: [Option<Term>; 2],
-    /// It reports its voters to group 0 no earlier than this.
-    pub(crate) reports_at: Time,
-    /// The writes that wait for their entries to be applied.
-    pub(crate) waiters: Waiters,
-    /// Their entries, once this replica has stepped down.
-    kept: Vec<Buffer>,
-    pub(crate) decisions: Decisions,
-    pub(crate) growth: Growth,
-    pub(crate) reads: ReadQueue,
-    /// Reads from an earlier leadership that precede waiting writes.
-    pub(crate) deferred_reads: DeferredReads,
-    /// The handover of a leader that this replica is to succeed.
-    pub(crate) inherited: Option<Box<Handover>>,
-    /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
-    last_at_start: Index,
+    config: Rc<Config>,
     /// The core's writes that are in a batch and not yet durable.
     writes: VecDeque<(BatchSeq, Write)>,
-    /// It is in the list of dirty replicas.
-    pub(crate) is_dirty: bool,
-    /// It is in the list of replicas with open requests.
-    pub(crate) is_listed_waiting: bool,
-    /// The next entries to apply are being read from disk.
-    pub(crate) is_loading: bool,
-    /// Entries that were read from disk and are applied next.
-    pub(crate) loaded: VecDeque<Buffer>,
-    /// It applies and reads nothing until the blocks that it missed are loaded.
-    pub(crate) needs_blocks: bool,
-    /// How often the next entry or read has missed blocks.
-    pub(crate) attempts: Attempts,
-    /// The open WAIT requests.
-    pub(crate) replicas_waiters: Vec<ReplicasWaiter>,
-    /// The earliest time at which its state changes by itself, in milliseconds since 1970.
-    pub(crate) due_ms: u64,
+    /// The highest applied entry that is damaged on this disk. A checkpoint must cover it.
+    damaged_to: Index,
+    room: Room,
+
+    holding: Holding,
+    /// See [`Sender::receiver`].
+    receiver: Option<NodeId>,
+    feed: Option<Box<Feed>>,
+
+    leader: Option<Box<Leader>>,
+    /// The last two terms in which it has led, the newer one first.
+    led_terms: [Option<Term>; 2],
+    /// When its followers' progress is published next. Zero while it does not lead.
+    publish_followers_at: Time,
+    /// The handover of a leader that this replica is to succeed.
+    inherited: Option<Box<Handover>>,
+    locking: Locking,
+    /// The version of its range when it last opened its locks.
+    range_version: RangeVersion,
+    growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    /// What its own keys take, and its group's share of the node's sums.
-    pub(crate) dataset: Dataset,
-    pub(crate) share: Dataset,
-    /// [`Machine::hidden_bytes`] at the time of those.
-    pub(crate) hidden_bytes: u64,
-    /// The time of its log, as of the last applied entry.
-    pub(crate) logged_time: Option<LoggedTime>,
-    pub(crate) time: TimeEntry,
-    pub(crate) clock: GroupClock,
-    pub(crate) unflushed: Unflushed,
-    /// The highest applied entry that is damaged on this disk. A checkpoint must cover it.
-    pub(crate) damaged_to: Index,
-    pub(crate) room: Room,
+
+    /// The writes that wait for their entries to be applied.
+    waiters: Waiters,
+    /// Their entries, once this replica has stepped down.
+    kept: Vec<Buffer>,
+    decisions: Decisions,
+    reads: ReadQueue,
+    /// Reads from an earlier leadership that precede waiting writes.
+    deferred_reads: DeferredReads,
+    /// The open WAIT requests.
+    replicas_waiters: Vec<ReplicasWaiter>,
+
+    pulse: Pulse,
+    /// The paused task that has its machine.
+    task: Option<Box<Paused>>,
+    /// A paused task has ended in this turn. No script begins before the turn has applied what is ready.
+    has_resumed: bool,
+    /// The answer of the last task. Its memory is reused.
+    reply: Vec<u8>,
+    /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
+    last_at_start: Index,
+    /// The next entries to apply are being read from disk.
+    is_loading: bool,
+    /// Entries that were read from disk and are applied next.
+    loaded: VecDeque<Buffer>,
+    /// It applies and reads nothing until the blocks that it missed are loaded.
+    needs_blocks: bool,
+    /// How often the next entry or read has missed blocks.
+    attempts: Attempts,
+    skips: Skips,
+    /// Its stop has been logged and published.
+    is_stop_reported: bool,
+
+    time: Timekeeping,
+    sizes: Sizes,
+    unflushed: Unflushed,
 }
 
 /// What the table of groups makes of a replica.
@@ -157,19 +152,13 @@ pub(crate) enum Holding {
     Lasting,
     /// The replica still catches up, or is about to go.
     Transient,
-    /// The node does not hold the group. The core gets no message and no time.
-    Absent,
-    /// The table has the group no more, or an empty replica has taken this one's place.
+    /// The table has the group no more, or has moved it to other nodes.
     Retired,
 }
 
 impl Holding {
-    pub(crate) fn is_held(self) -> bool {
-        matches!(self, Holding::Unplaced | Holding::Lasting | Holding::Transient)
-    }
-
     pub(crate) fn is_placed(self) -> bool {
-        matches!(self, Holding::Lasting | Holding::Transient | Holding::Absent)
+        matches!(self, Holding::Lasting | Holding::Transient)
     }
 
     pub(crate) fn stays(self) -> bool {
@@ -178,46 +167,6 @@ impl Holding {
 
     pub(crate) fn is_retired(self) -> bool {
         self == Holding::Retired
-    }
-}
-
-/// The entries that a replica has applied since its newest checkpoint: their bytes, and the time that they took.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Unflushed {
-    /// At least the memory of their changes, as it was measured last.
-    pub(crate) applied: u64,
-    /// The part that a checkpoint under way covers.
-    flushing: u64,
-    work: Duration,
-    flushing_work: Duration,
-}
-
-impl Unflushed {
-    pub(crate) fn bytes(self) -> u64 {
-        self.applied + self.flushing
-    }
-
-    /// About how long a start would take to apply them again.
-    pub(crate) fn work(self) -> Duration {
-        self.work + self.flushing_work
-    }
-
-    pub(crate) fn add_work(&mut self, work: Duration) {
-        self.work += work;
-    }
-
-    pub(crate) fn begin_flush(&mut self) {
-        self.flushing_work += std::mem::take(&mut self.work);
-        self.flushing += std::mem::take(&mut self.applied);
-    }
-
-    pub(crate) fn flushed(&mut self) {
-        (self.flushing, self.flushing_work) = (0, Duration::ZERO);
-    }
-
-    pub(crate) fn flush_failed(&mut self) {
-        self.applied += std::mem::take(&mut self.flushing);
-        self.work += std::mem::take(&mut self.flushing_work);
     }
 }
 
@@ -234,28 +183,24 @@ impl Replica {
             group,
             incarnation: 0,
             last_at_start: raft.last(),
-            logged_time: machine.status().time,
-            has_locks: machine.with_locks(|_| ()).is_some(),
-            lockless_in: machine.status().has_locks.map(|_| Term(0)),
+            locking: Locking::of(&machine),
+            time: Timekeeping::of(&machine),
+            sizes: Sizes::default(),
             range_version: RangeVersion::FIRST,
             holding: Holding::Unplaced,
             receiver: None,
             feed: None,
-            announced: Term(0),
             led_terms: [None; 2],
-            reports_at: Time(0),
             raft,
             machine,
             pulse,
             task: None,
             has_resumed: false,
             reply: Vec::new(),
-            measured: Default::default(),
             skips: Skips::default(),
             is_stop_reported: false,
             config,
             publish_followers_at: Time(0),
-            router: Router::default(),
             leader: None,
             waiters: Waiters::default(),
             kept: Vec::new(),
@@ -272,57 +217,47 @@ impl Replica {
             needs_blocks: false,
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
-            due_ms: 0,
             no_op_streak: 0,
-            dataset: Dataset::default(),
-            share: Dataset::default(),
-            hidden_bytes: 0,
-            time: TimeEntry::default(),
-            clock: GroupClock::default(),
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,
             room: Room::default(),
         }
     }
 
-    /// Where requests go: to the node that leads, as far as this replica knows. A stopped replica cannot trace them.
-    pub(crate) fn target(&self, turn: &Turn) -> Option<Target> {
+    /// Where requests go: to the node that leads, as far as this replica knows. A stopped replica cannot find their entries.
+    pub(crate) fn target(&self, router: &Router, turn: &Turn) -> Option<Target> {
         if self.raft.is_leader() {
             return Some(Target { node: turn.node(), term: None, is_guest: false });
         }
-        if let Some(guest) = self.router.guest() {
+        if let Some(guest) = router.guest() {
             return guest.target();
         }
         let (node, term) = (self.raft.leader()?, self.raft.term());
-        let is_traced = TRACING.needs <= turn.directory.level()
+        let has_request_id = REQUEST_IDS.needs <= turn.directory.level()
             && !self.has_stopped()
-            && Trace::new(Some(term), 0).is_traced();
-        Some(Target { node, term: is_traced.then_some(term), is_guest: false })
+            && Routing::new(Some(term), 0).has_request_id();
+        Some(Target { node, term: has_request_id.then_some(term), is_guest: false })
     }
 
-    /// Whether this replica leads, and in the term that a traced request names.
+    /// Whether this replica leads, and in the term that an identified request names.
     #[inline]
     pub(crate) fn may_lead(&self, head: &RequestHead) -> bool {
-        let is_stale = head.reply_to.trace().is_stale_in(self.raft.term())
+        let is_stale = head.reply_to.routing().is_stale_in(self.raft.term())
             && !runtime::mutant!("request.led_in_any_term");
         self.raft.is_leader() && !is_stale
     }
 
     /// Opens the router again once the applied log leaves no request in doubt. Returns whether it did.
     #[inline]
-    pub(crate) fn settle_route(&mut self, answers: &mut Answers) -> bool {
-        let has_settled_own = self.router.gate() == Gate::AwaitsOwnWrites
+    pub(crate) fn settle_route(&mut self, router: &mut Router, answers: &mut Answers) -> bool {
+        let has_settled_own = router.gate() == Gate::AwaitsOwnWrites
             && self.waiters.is_empty()
             && self.deferred_reads.is_empty();
         if has_settled_own {
-            self.router.set_gate(Gate::Open);
+            router.set_gate(Gate::Open);
             self.kept = Vec::new();
         }
-        if self.router.forwarded().is_empty() {
-            has_settled_own
-        } else {
-            self.router.settle(self.applied(), answers)
-        }
+        if router.forwarded().is_empty() { has_settled_own } else { router.settle(self.applied(), answers) }
     }
 
     /// Its state as the leader. `None`: it does not lead, or has needed none yet.
@@ -355,52 +290,16 @@ impl Replica {
     }
 
     /// Has the parked requests offered again, before the held ones.
-    pub(crate) fn unpark(&mut self) {
+    pub(crate) fn unpark(&mut self, router: &mut Router) {
         self.machine.with_locks(|locks| locks.forget_waiting());
         if let Some(leader) = &mut self.leader {
-            self.router.hold_in_front(leader.parked_mut().take_all());
+            router.hold_in_front(leader.parked_mut().take_all());
         }
     }
 
     /// Whether the group has stopped on this node.
     pub(crate) fn has_stopped(&self) -> bool {
         self.machine.stop().is_some()
-    }
-
-    /// Whether a paused task has its machine.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.task.is_some()
-    }
-
-    /// Runs a call of the machine as a task. `None`: it has paused, and the replica is busy.
-    #[inline]
-    pub(crate) fn start_task(
-        &mut self,
-        lookups: &Lookups,
-        doing: Doing,
-        call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
-    ) -> Option<Ended> {
-        let reply = std::mem::take(&mut self.reply);
-        let worker = Worker { machine: self.machine.lend(), attempts: self.attempts, reply };
-        match task::start(&self.pulse, lookups, doing, worker, call) {
-            Ok((worker, ended)) => self.give_back(worker).then_some(ended),
-            Err(paused) => {
-                self.task = Some(paused);
-                None
-            }
-        }
-    }
-
-    /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
-    #[inline]
-    pub(crate) fn give_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
-        self.task = None;
-        let is_current = self.machine.give_back(machine);
-        runtime::mark!("task.replaced", !is_current);
-        if is_current {
-            (self.attempts, self.reply) = (attempts, reply);
-        }
-        is_current
     }
 
     /// Whether the whole log is applied and ends in the current term, so that no other leader's write is
@@ -417,6 +316,7 @@ impl Replica {
 
     /// Appends the empty entry of a new leader's term, which the core has already counted.
     pub(crate) fn append_noop<D: Disk>(&mut self, log: &mut Log<D>, id: EntryId) {
+        self.led_terms = [Some(id.term), self.led_terms[0]];
         let space = log.entries_space(self.group, self.incarnation, id, 1, raft::entry_bytes(0));
         let spec = EntrySpec { group: self.group, incarnation: self.incarnation, id, kind: EntryKind::Noop };
         raft::encode_entry(space, spec, 0, |_| {});
@@ -488,6 +388,24 @@ impl Replica {
         self.raft.is_leader() && !self.holding.is_retired()
     }
 
+    /// Whether `term` is one of the last two in which it has led.
+    pub(crate) fn has_led_in(&self, term: Term) -> bool {
+        self.led_terms.contains(&Some(term))
+    }
+
+    pub(crate) fn config(&self) -> &Rc<Config> {
+        &self.config
+    }
+
+    /// The number of connections whose writes wait for entries behind `index`.
+    pub(crate) fn connections_behind(&self, index: Index) -> usize {
+        self.waiters.connections_behind(index)
+    }
+
+    pub(crate) fn add_replicas_waiter(&mut self, waiter: ReplicasWaiter) {
+        self.replicas_waiters.push(waiter);
+    }
+
     /// Answers each WAIT that has enough replicas or has timed out.
     pub(crate) fn answer_replicas_waiters(&mut self, now: Time, answers: &mut Answers) {
         if self.replicas_waiters.is_empty() {
@@ -520,15 +438,14 @@ impl Replica {
         answers: &mut Answers,
     ) {
         runtime::mutant!("install.keeps_old_state" => std::mem::swap(&mut self.machine, &mut machine));
-        (self.logged_time, self.machine) = (machine.status().time, machine);
-        self.has_locks = self.machine.with_locks(|_| ()).is_some();
+        (self.time.logged, self.locking) = (machine.status().time, Locking::of(&machine));
+        self.machine = machine;
         self.leader.iter_mut().for_each(|leader| leader.set_locks(LockTable::Closed));
         self.config = Rc::new(config);
         self.loaded.clear();
         self.unflushed = Unflushed::default();
         self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
-        self.deferred_reads.drop_before(to, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        self.router.lose_track(answers);
+        self.deferred_reads.drop_before(to, |to| answers.retry_or_refuse(to));
         if let Some(feed) = &mut self.feed {
             feed.restart(EntryId::new(self.raft.term_at(to).unwrap_or(self.raft.term()), to));
         }
@@ -549,21 +466,25 @@ impl Replica {
         self.machine.change(|machine| machine.tune(&Conditions { tells_changes, ..*conditions }));
     }
 
-    /// Fails the requests whose deadline has passed: appended writes as unknown, the others as not applied.
-    /// `is_full`: the log has no room for entries, which explains the writes that a leader holds.
-    pub(crate) fn expire(&mut self, now: Time, is_full: bool, answers: &mut Answers) {
-        if now < self.router.earliest_timeout() {
-            return;
-        }
-        let leads = self.raft.is_leader();
+    /// Ends the requests whose deadline has passed: appended writes as unknown, the others as not applied.
+    pub(crate) fn expire(&mut self, now: Time, answers: &mut Answers) {
         self.waiters.expire(now, |to| answers.fail(to, Outcome::Unknown));
-        self.deferred_reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        self.reads.expire(now, |to| answers.fail(to, to.unapplied(Outcome::Refused)));
-        // A parked request is held for a moment whenever it is offered again.
-        let is_locked =
-            leads && self.has_locks && self.machine.with_locks(|locks| locks.is_any_held()) == Some(true);
-        let is_crowded = self.router.cause() == Cause::NoRoom || is_locked;
-        self.router.expire(now, answers, |head| head.refusal(leads && is_full, is_crowded));
+        self.deferred_reads.expire(now, |to| answers.retry_or_refuse(to));
+        self.reads.expire(now, |to| answers.retry_or_refuse(to));
+    }
+
+    /// Ends all its requests, because it leaves its group.
+    pub(crate) fn retire(&mut self, answers: &mut Answers) {
+        self.expire(Time::NEVER, answers);
+        self.replicas_waiters.drain(..).for_each(|waiter| answers.fail(waiter.to, Outcome::Unknown));
+        self.set_holding(Holding::Retired, None);
+    }
+
+    /// Notes that an applied entry is damaged. False: that was known.
+    pub(crate) fn note_damage(&mut self, index: Index) -> bool {
+        let is_new = self.damaged_to < index;
+        self.damaged_to = self.damaged_to.max(index);
+        is_new
     }
 
     /// Whether the log has damaged entries that no checkpoint covers yet.
@@ -577,9 +498,7 @@ impl Replica {
             || !self.reads.is_empty()
             || !self.deferred_reads.is_empty()
             || !self.replicas_waiters.is_empty()
-            || self.router.has_held()
             || self.parked_count() > 0
-            || self.router.forwarded().is_stalled()
     }
 }
 
@@ -651,16 +570,6 @@ pub(crate) struct Room {
     pub(crate) needs_full_disk: bool,
     /// It leads, and a follower with a full disk is behind.
     pub(crate) has_full_follower: bool,
-}
-
-/// A leader's newest time entry.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct TimeEntry {
-    /// Its index until it is applied, then zero.
-    pub(crate) index: Index,
-    pub(crate) proposed_at: Time,
-    /// The latest time that it or an entry behind it tells.
-    pub(crate) unix_ms: u64,
 }
 
 /// A WAIT: it ends when `wanted` other nodes have the log up to `index`.

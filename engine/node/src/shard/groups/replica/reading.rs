@@ -154,7 +154,7 @@ fn serve_deferred(
 ) -> bool {
     reads.settle(next, |request, is_same_term| {
         if !is_same_term {
-            answers.fail(request.head.reply_to, request.head.reply_to.unapplied(Outcome::Refused));
+            answers.retry_or_refuse(request.head.reply_to);
         }
         !is_same_term || answer(answers, request.head.reply_to, &request.bytes).is_some()
     })

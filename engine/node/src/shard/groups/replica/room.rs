@@ -77,4 +77,12 @@ impl Replica {
                 && log.has_room_for_removals(entries.len())
                 && (self.room.needs_full_disk && may_use_reserve() || are_removals())
     }
+
+    pub(crate) fn room(&self) -> Room {
+        self.room
+    }
+
+    pub(crate) fn set_room(&mut self, room: Room) {
+        self.room = room;
+    }
 }

@@ -80,4 +80,8 @@ impl Replica {
         }
         was_waiting && !self.skips.is_waiting()
     }
+
+    pub(crate) fn with_skips(self, skips: super::Skips) -> Replica {
+        Replica { skips, ..self }
+    }
 }

@@ -135,8 +135,8 @@ impl Router {
     }
 
     fn fed(&mut self, turn: &Turn, Portion { has_gap, lacks_changes, events, .. }: Portion) -> Fed {
-        let with_writer = |(traced, bytes): (Option<_>, Vec<u8>)| {
-            let writer = traced.and_then(|traced| self.writers.find(traced)?.writer());
+        let with_writer = |(identified, bytes): (Option<_>, Vec<u8>)| {
+            let writer = identified.and_then(|identified| self.writers.find(identified)?.writer());
             (writer.map(|(shard, socket)| (shard.unwrap_or(turn.shard), socket)), bytes)
         };
         Fed { has_gap, lacks_changes, events: events.into_iter().map(with_writer).collect() }

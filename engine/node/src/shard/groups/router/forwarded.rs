@@ -1,7 +1,7 @@
 //! The requests that a replica has forwarded to its leader, until each has its outcome.
 //!
 //! The leader's answer usually brings it. If that is lost, the replica's own log tells what became of a
-//! [traced](crate::request::origin) write:
+//! [identified](crate::request::origin) write:
 //!
 //! | the replica applies | the write |
 //! |---|---|
@@ -19,12 +19,12 @@ use std::collections::{HashMap, VecDeque};
 use raft::{EntryId, Index, NodeId, Standing, Term, Time};
 
 use crate::request::control::Inquiry;
-use crate::request::{Kind, Outcome, Request, RequestHead, Silence};
+use crate::request::{Kind, Outcome, ReplyTo, Request, RequestHead, Silence};
 
 /// The capacity for bytes that an empty list keeps.
 const BYTES_KEPT_MAX: usize = 64 << 10;
 
-/// A leader, and the term in which it may lead the requests. `None`: they are not traced.
+/// A leader, and the term in which it may lead the requests. `None`: they are not identified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) node: NodeId,
@@ -156,7 +156,7 @@ impl Forwarded {
         self.is_empty() || self.target == Some(target) && !self.is_stalled()
     }
 
-    /// [`Trace::awaited`](crate::request::Trace) for a request that gets the number `sequence`.
+    /// [`Routing::awaited`](crate::request::Routing) for a request that gets the number `sequence`.
     pub(crate) fn awaited(&self, sequence: u64) -> u16 {
         self.list
             .front()
@@ -232,29 +232,29 @@ impl Forwarded {
         Some(self.request(self.find(sequence)?).0)
     }
 
-    /// Takes the leader's answer, and returns whether it is the request's outcome.
-    pub(crate) fn handle_answer(&mut self, sequence: u64, outcome: Outcome) -> bool {
-        let Some(place) = self.find(sequence) else { return false };
+    /// Takes the leader's answer, and returns where it goes if it is the request's outcome.
+    pub(crate) fn handle_answer(&mut self, sequence: u64, outcome: Outcome) -> Option<ReplyTo> {
+        let place = self.find(sequence)?;
         let Open { state, head, .. } = self.list[place];
         let next = match (state, outcome) {
             (State::Awaited, Outcome::NotLeader) => State::Returned,
             (State::Awaited, Outcome::Unknown) if head.kind != Kind::Read => self.after_loss(head.kind),
             (State::Applied, _) | (State::Awaited, Outcome::Done | Outcome::Unknown) => State::Done,
             (State::Awaited, _) => State::Refused,
-            _ => return false,
+            _ => return None,
         };
         self.end_or_stall(place, next)
     }
 
-    /// Notes that no answer will come, and returns whether the request's outcome stays unknown.
-    pub(crate) fn handle_silence(&mut self, sequence: u64, silence: Silence) -> bool {
-        let Some(place) = self.find(sequence) else { return false };
+    /// Notes that no answer will come, and returns the request's asker if the outcome stays unknown.
+    pub(crate) fn handle_silence(&mut self, sequence: u64, silence: Silence) -> Option<ReplyTo> {
+        let place = self.find(sequence)?;
         let Open { state, head, .. } = self.list[place];
         let next = match (state, silence) {
             (State::Awaited, Silence::Unsent) => State::Returned,
             (State::Awaited, Silence::Lost) => self.after_loss(head.kind),
             (State::Awaited | State::Applied, _) => State::Done,
-            _ => return false,
+            _ => return None,
         };
         self.end_or_stall(place, next)
     }
@@ -267,13 +267,14 @@ impl Forwarded {
         }
     }
 
-    fn end_or_stall(&mut self, place: usize, state: State) -> bool {
+    fn end_or_stall(&mut self, place: usize, state: State) -> Option<ReplyTo> {
+        let to = self.list[place].head.reply_to;
         self.set(place, state);
         self.forget_ended();
-        matches!(state, State::Done | State::Refused)
+        matches!(state, State::Done | State::Refused).then_some(to)
     }
 
-    /// The term of traced requests.
+    /// The term of identified requests.
     pub(crate) fn term(&self) -> Option<Term> {
         self.target?.term
     }
@@ -389,7 +390,7 @@ impl Forwarded {
         self.end_stalled(|open| open.head.deadline <= now, ended);
     }
 
-    /// Stops tracing, because the replica has skipped entries. `unknown` gets the writes that were in doubt.
+    /// Stops looking for their entries, because the replica has skipped entries. `unknown` gets the writes that were in doubt.
     pub(crate) fn lose_track(&mut self, mut unknown: impl FnMut(RequestHead)) {
         if let Some(target) =
             self.target.as_mut().filter(|_| !runtime::mutant!("request.traced_over_snapshot"))
@@ -458,8 +459,8 @@ mod tests {
     use super::*;
     use crate::request::ReplyTo;
 
-    const TRACED: Target = Target { node: NodeId(2), term: Some(Term(4)), is_guest: false };
-    const PLAIN: Target = Target { term: None, ..TRACED };
+    const IDENTIFIED: Target = Target { node: NodeId(2), term: Some(Term(4)), is_guest: false };
+    const PLAIN: Target = Target { term: None, ..IDENTIFIED };
     const NONE: [u8; 0] = [];
 
     /// Requests of these connections, numbered from 0. Each has its number as its only byte, and as its deadline.
@@ -484,24 +485,31 @@ mod tests {
     #[test]
     fn requests_that_come_back_out_of_order_are_sent_again_in_order() {
         let mut forwarded = forwarded(PLAIN, &[(1, Kind::Write); 4]);
-        assert!(forwarded.handle_answer(0, Outcome::Done) && !forwarded.handle_answer(0, Outcome::Done));
+        assert!(
+            forwarded.handle_answer(0, Outcome::Done).is_some()
+                && forwarded.handle_answer(0, Outcome::Done).is_none()
+        );
         for sequence in [3, 1, 2] {
             assert_eq!(settled(&mut forwarded, 9, 9).0, NONE);
-            assert!(!forwarded.handle_answer(sequence, Outcome::NotLeader) && !forwarded.is_open_to(PLAIN));
+            assert!(
+                forwarded.handle_answer(sequence, Outcome::NotLeader).is_none()
+                    && !forwarded.is_open_to(PLAIN)
+            );
         }
         assert_eq!(settled(&mut forwarded, 4, 0).0, [1, 2, 3]);
-        assert!(forwarded.is_open_to(TRACED));
+        assert!(forwarded.is_open_to(IDENTIFIED));
     }
 
     #[test]
-    fn a_lost_write_that_is_not_traced_stays_unknown_and_keeps_earlier_reads_of_its_connection_from_being_repeated()
+    fn a_lost_write_that_is_not_identified_stays_unknown_and_keeps_earlier_reads_of_its_connection_from_being_repeated()
      {
         let requests =
             [(1, Kind::Read), (2, Kind::Read), (1, Kind::Write), (1, Kind::Read), (2, Kind::Write)];
         let mut forwarded = forwarded(PLAIN, &requests);
-        let unknown = [0, 1, 2, 3].map(|sequence| forwarded.handle_silence(sequence, Silence::Lost));
+        let unknown =
+            [0, 1, 2, 3].map(|sequence| forwarded.handle_silence(sequence, Silence::Lost).is_some());
         assert_eq!(
-            (unknown, forwarded.handle_silence(4, Silence::Unsent)),
+            (unknown, forwarded.handle_silence(4, Silence::Unsent).is_some()),
             ([false, false, true, false], false)
         );
         assert_eq!(settled(&mut forwarded, 4, 0), (vec![1, 3, 4], vec![0]));
@@ -510,9 +518,10 @@ mod tests {
     #[test]
     fn a_write_in_doubt_is_sent_again_after_a_later_term_or_a_fence() {
         let in_doubt = || {
-            let mut forwarded = forwarded(TRACED, &[(1, Kind::Write), (1, Kind::Read)]);
+            let mut forwarded = forwarded(IDENTIFIED, &[(1, Kind::Write), (1, Kind::Read)]);
             assert!(
-                !forwarded.handle_answer(0, Outcome::Unknown) && !forwarded.handle_silence(1, Silence::Lost)
+                forwarded.handle_answer(0, Outcome::Unknown).is_none()
+                    && forwarded.handle_silence(1, Silence::Lost).is_none()
             );
             assert_eq!(settled(&mut forwarded, 4, 100).0, NONE);
             forwarded
@@ -521,10 +530,14 @@ mod tests {
 
         let mut forwarded = in_doubt();
         assert!(
-            forwarded.wants_fence(TRACED) && !forwarded.wants_fence(Target { term: Some(Term(5)), ..TRACED })
+            forwarded.wants_fence(IDENTIFIED)
+                && !forwarded.wants_fence(Target { term: Some(Term(5)), ..IDENTIFIED })
         );
         forwarded.fence_is_asked(7);
-        assert!(forwarded.handle_fence(7, || None) && forwarded.wants_fence(TRACED), "the question was lost");
+        assert!(
+            forwarded.handle_fence(7, || None) && forwarded.wants_fence(IDENTIFIED),
+            "the question was lost"
+        );
         forwarded.fence_is_asked(8);
         assert!(
             !forwarded.handle_fence(7, || Some(Index(1))) && forwarded.handle_fence(8, || Some(Index(102)))
@@ -535,26 +548,30 @@ mod tests {
 
     #[test]
     fn a_later_term_waits_only_for_answers_that_nothing_can_replace() {
-        let mut forwarded =
-            forwarded(TRACED, &[(1, Kind::Decide), (1, Kind::Write), (2, Kind::Decide), (3, Kind::Write)]);
+        let mut forwarded = forwarded(
+            IDENTIFIED,
+            &[(1, Kind::Decide), (1, Kind::Write), (2, Kind::Decide), (3, Kind::Write)],
+        );
         forwarded.claim(1);
         assert!(forwarded.await_reply(2));
         assert_eq!(settled(&mut forwarded, 5, 9).0, NONE);
-        assert!(forwarded.handle_answer(2, Outcome::Done));
+        assert!(forwarded.handle_answer(2, Outcome::Done).is_some());
         assert_eq!(settled(&mut forwarded, 5, 9).0, NONE, "the script stands before an applied write");
-        assert!(forwarded.handle_answer(0, Outcome::Done));
+        assert!(forwarded.handle_answer(0, Outcome::Done).is_some());
         assert_eq!(settled(&mut forwarded, 5, 9), (vec![3], vec![]));
     }
 
     #[test]
     fn a_snapshot_leaves_writes_unknown() {
-        let mut forwarded = forwarded(TRACED, &[(1, Kind::Write), (2, Kind::Write)]);
+        let mut forwarded = forwarded(IDENTIFIED, &[(1, Kind::Write), (2, Kind::Write)]);
         forwarded.handle_silence(0, Silence::Lost);
         let mut unknown = 0;
         forwarded.lose_track(|_| unknown += 1);
         assert_eq!((unknown, settled(&mut forwarded, 5, 9).0), (1, vec![]));
         assert!(
-            forwarded.handle_silence(1, Silence::Lost) && forwarded.is_empty() && forwarded.bytes.is_empty()
+            forwarded.handle_silence(1, Silence::Lost).is_some()
+                && forwarded.is_empty()
+                && forwarded.bytes.is_empty()
         );
     }
 }

@@ -6,7 +6,7 @@ use super::{Cause, Hop, Router, Target};
 use crate::base::wire::Forwarder;
 use crate::request::control::{Control, Inquiry, fence_in_answer};
 use crate::request::feed::Outcomes;
-use crate::request::{Kind, Lane, Offer, Outcome, RequestHead, Trace, Unanswered, origin};
+use crate::request::{Kind, Lane, Offer, Outcome, RequestHead, Routing, Unanswered, origin};
 use crate::shard::answers::Answers;
 use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
@@ -25,7 +25,7 @@ impl Router {
         let (mut count, keeps_writers) = (0, turn.directory.has_tracking_clients());
         for &(head, body) in requests.iter().take_while(|(head, _)| !head.is_forwarded) {
             let term = target.term.filter(|_| body.encoded_bytes() <= origin::REQUEST_BYTES_MAX);
-            // A leader can have only a traced script retried, so any other becomes a transaction at once.
+            // A leader can have only an identified script retried, so any other becomes a transaction at once.
             let spans = term.is_none()
                 && head.kind == Kind::Decide
                 && head.reply_to.lane().may_span()
@@ -39,8 +39,9 @@ impl Router {
             if !self.is_open_to(target) {
                 break;
             }
-            let trace = trace_of(head, target, self.forwarded.awaited(peers.next_sequence(link)), standing);
-            let Some(sent) = peers.forward(link, RequestHead { deadline, ..*head }, trace, body) else {
+            let routing =
+                routing_of(head, target, self.forwarded.awaited(peers.next_sequence(link)), standing);
+            let Some(sent) = peers.forward(link, RequestHead { deadline, ..*head }, routing, body) else {
                 self.cause = if peers.is_up(link) { Cause::NoRoom } else { Cause::NoLeader };
                 return (count, true);
             };
@@ -80,7 +81,7 @@ impl Router {
         &mut self,
         turn: &mut Turn,
         from: NodeId,
-        Answered { sequence, head, outcome, bytes }: Answered<'_>,
+        Answered { sequence, outcome, bytes, .. }: Answered<'_>,
     ) {
         if self.forwarded.end_inquiry(sequence) {
             Outcomes::decode(&bytes)
@@ -100,7 +101,7 @@ impl Router {
             }
             Outcome::Spans => {
                 if let Some(request) = self.forwarded.copy_of(sequence)
-                    && self.forwarded.handle_answer(sequence, outcome)
+                    && self.forwarded.handle_answer(sequence, outcome).is_some()
                 {
                     self.bar(request.offer(), &mut turn.answers);
                 }
@@ -108,23 +109,23 @@ impl Router {
             _ => {}
         }
         if !self.forwarded.handle_fence(sequence, || fence_in_answer(&bytes))
-            && self.forwarded.handle_answer(sequence, outcome)
+            && let Some(to) = self.forwarded.handle_answer(sequence, outcome)
         {
-            turn.answers.push_bytes(head.reply_to, outcome, bytes);
+            turn.answers.push_bytes(to, outcome, bytes);
         }
     }
 
     /// Handles a forwarded request that gets no answer.
     pub(crate) fn handle_unanswered(
         &mut self,
-        Unanswered { sequence, head, silence }: Unanswered,
+        Unanswered { sequence, silence, .. }: Unanswered,
         answers: &mut Answers,
     ) {
         if !self.forwarded.end_inquiry(sequence)
             && !self.forwarded.handle_fence(sequence, || None)
-            && self.forwarded.handle_silence(sequence, silence)
+            && let Some(to) = self.forwarded.handle_silence(sequence, silence)
         {
-            answers.fail(head.reply_to, Outcome::Unknown);
+            answers.fail(to, Outcome::Unknown);
         }
     }
 }
@@ -132,12 +133,12 @@ impl Router {
 /// Sends a router's own request, and returns its number. `None`: the link is down or full.
 fn ask(peers: &mut Peers, target: Target, head: RequestHead, request: Control) -> Option<u64> {
     let link = peers.for_group(target.node, head.group)?;
-    Some(peers.forward(link, head, Trace::new(target.term, 0), &request.encode())?.0)
+    Some(peers.forward(link, head, Routing::new(target.term, 0), &request.encode())?.0)
 }
 
-/// The trace of a request that a replica of this `standing` forwards now.
+/// The routing of a request that a replica of this `standing` forwards now.
 #[inline]
-fn trace_of(head: &RequestHead, target: Target, awaited: u16, standing: Standing) -> Trace {
+fn routing_of(head: &RequestHead, target: Target, awaited: u16, standing: Standing) -> Routing {
     let lane = head.reply_to.lane();
     let is_plain_read = head.kind == Kind::Read && lane != Lane::Step;
     let forwarder = match target.term {
@@ -145,7 +146,7 @@ fn trace_of(head: &RequestHead, target: Target, awaited: u16, standing: Standing
         Some(_) if is_plain_read && standing == Standing::Normal => Forwarder::Witness,
         _ => Forwarder::Replica,
     };
-    Trace { lane, forwarder, class: head.reply_to.class(), ..Trace::new(target.term, awaited) }
+    Routing { lane, forwarder, class: head.reply_to.class(), ..Routing::new(target.term, awaited) }
 }
 
 #[cfg(test)]
@@ -159,7 +160,7 @@ mod tests {
     fn only_a_sound_replica_is_a_witness_and_only_for_a_plain_read() {
         let is_witness = |kind, is_guest, standing| {
             let (head, term) = (RequestHead::new(GroupId(1), kind, ReplyTo::Nobody, Time(0)), Some(Term(3)));
-            trace_of(&head, Target { node: NodeId(2), term, is_guest }, 0, standing).forwarder
+            routing_of(&head, Target { node: NodeId(2), term, is_guest }, 0, standing).forwarder
                 == Forwarder::Witness
         };
         assert!(is_witness(Kind::Read, false, Standing::Normal));

@@ -10,7 +10,7 @@ use raft::{GroupId, Index, NodeId, Time};
 
 use super::forwarded::Target;
 use crate::app::Dataset;
-use crate::request::Trace;
+use crate::request::Routing;
 use crate::request::bulletin::Bulletin;
 
 /// What a guest knows of its group.
@@ -37,7 +37,7 @@ impl Guest {
 
     /// Where its requests go.
     pub(crate) fn target(&self) -> Option<Target> {
-        let term = Some(self.bulletin.term).filter(|term| Trace::new(Some(*term), 0).is_traced());
+        let term = Some(self.bulletin.term).filter(|term| Routing::new(Some(*term), 0).has_request_id());
         Some(Target { node: self.leader?, term, is_guest: true })
     }
 }

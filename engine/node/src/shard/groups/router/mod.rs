@@ -266,6 +266,12 @@ impl Router {
         !self.held.is_empty()
     }
 
+    /// Whether it has requests whose deadlines it must check. The link checks those that a leader has.
+    #[inline]
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.has_held() || self.forwarded.is_stalled()
+    }
+
     /// How many requests it holds, and their bytes.
     #[cfg(feature = "simulation")]
     pub(crate) fn held(&self) -> (usize, usize) {

@@ -98,7 +98,7 @@ enum Outcome<D: Disk> {
 impl<D: Disk> Receive<D> {
     /// Checks that this node still holds the snapshot's replica. The error is the reason to cancel it.
     fn check_held(&self, cx: &Context<'_, D>) -> Result<(), &'static str> {
-        let is_held = cx.groups.held_number_of(self.group) == Some(self.replica);
+        let is_held = cx.groups.number_of(self.group) == Some(self.replica);
         if !is_held && !runtime::mutant!("transfer.outlives_replica") {
             return Err("its replica has left this node");
         }
@@ -185,7 +185,7 @@ impl<D: Disk> Receives<D> {
     /// Takes a sender's offer of a file.
     fn begin_receive(&mut self, cx: &mut Context<'_, D>, sender: u64, begin: Begin) -> Result<(), String> {
         let (group, transfer) = (begin.name.group, begin.transfer);
-        let replica = cx.groups.held_number_of(group).ok_or("this shard has no such group")?;
+        let replica = cx.groups.number_of(group).ok_or("this shard has no such group")?;
         let manifest = manifest_of(&begin)?;
         if let Some(at) = self.receives.iter().position(|receive| receive.group == group) {
             return self.resume_or_replace(cx, at, sender, begin, manifest);
@@ -495,6 +495,7 @@ impl<D: Disk> Receives<D> {
             cx.log.snapshot(manifest.group, id, &manifest.encode(), reset);
         }
         replica.install_snapshot(id.index, machine, config, &mut cx.turn.answers);
+        cx.groups.with_router(number).1.lose_track(&mut cx.turn.answers);
         cx.checkpoints.add_installed(cx.log.building(), number, manifest, guards);
         cx.groups.mark_dirty(number);
     }

@@ -1,18 +1,18 @@
-//! The annexes that a leader gives the entries of [traced](crate::request::origin) requests.
+//! The metadata that a leader gives the entries of [identified](crate::request::origin) requests.
 
 use raft::NodeId;
 
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
-use crate::request::{Offer, Trace};
+use crate::request::{Offer, Routing};
 
-/// The most bytes of earlier answers that a leader keeps for annexes.
+/// The most bytes of earlier answers that a leader keeps for metadata.
 const UNLOGGED_BYTES_MAX: usize = 4 << 20;
 
-/// The answer to a traced request. The next entry of the same origin carries it, unless the origin has it by then.
+/// The answer to an identified request. The next entry of the same origin carries it, unless the origin has it by then.
 pub(crate) struct Unlogged {
     node: NodeId,
     sequence: u64,
-    /// `None`: it is too long for an annex.
+    /// `None`: it is too long for metadata.
     bytes: Option<Vec<u8>>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn prune(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
     for (head, _) in requests {
         if let Some((node, sequence)) = head.reply_to.origin().filter(|(node, _)| !pruned.contains(node)) {
             // Higher numbers are of an earlier start of that node.
-            let awaited = head.reply_to.trace().oldest_awaited(sequence)..sequence;
+            let awaited = head.reply_to.routing().oldest_awaited(sequence)..sequence;
             unlogged.retain(|answer| answer.node != node || awaited.contains(&answer.sequence));
             pruned.push(node);
         }
@@ -41,29 +41,29 @@ pub(crate) fn prune(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
     unlogged.drain(..unlogged.iter().rposition(is_beyond).map_or(0, |at| at + 1));
 }
 
-/// The annexes for the entries of some writes. It takes no memory if none of them is traced.
+/// The metadata for the entries of some writes. It takes no memory if none of them is identified.
 #[derive(Default)]
-pub(crate) struct Annexes {
+pub(crate) struct Metadata {
     bytes: Vec<u8>,
-    /// Where each write's annex ends, up to the last that has one.
+    /// Where each write's metadata ends, up to the last that has some.
     ends: Vec<usize>,
     /// For each origin, how far the unlogged answers have been looked through.
     taken: Vec<(NodeId, usize)>,
 }
 
-impl Annexes {
-    /// Adds the annex for write number `write`, if that is traced.
+impl Metadata {
+    /// Adds the metadata for write number `write`, if that is identified.
     #[inline]
     pub(crate) fn add(&mut self, write: usize, (head, body): Offer<'_>, unlogged: &[Unlogged]) {
         if let Some(origin) = head.reply_to.origin() {
-            self.add_traced(write, (origin, head.reply_to.trace()), body.encoded_bytes(), unlogged);
+            self.add_identified(write, (origin, head.reply_to.routing()), body.encoded_bytes(), unlogged);
         }
     }
 
-    fn add_traced(
+    fn add_identified(
         &mut self,
         write: usize,
-        ((node, sequence), trace): ((NodeId, u64), Trace),
+        ((node, sequence), routing): ((NodeId, u64), Routing),
         command_bytes: usize,
         unlogged: &[Unlogged],
     ) {
@@ -78,12 +78,12 @@ impl Annexes {
         }
         let own = || {
             due.iter()
-                .filter(|answer| answer.node == node && answer.sequence >= trace.oldest_awaited(sequence))
+                .filter(|answer| answer.node == node && answer.sequence >= routing.oldest_awaited(sequence))
         };
         let is_decided = own().any(|answer| answer.sequence == sequence);
         let answers = own().filter_map(|answer| Some((answer.sequence, answer.bytes.as_deref()?)));
         self.ends.resize(write, self.bytes.len());
-        Origin::write((node, sequence, is_decided), trace, answers, command_bytes, &mut self.bytes);
+        Origin::write((node, sequence, is_decided), routing, answers, command_bytes, &mut self.bytes);
         self.ends.push(self.bytes.len());
     }
 
@@ -91,14 +91,14 @@ impl Annexes {
         self.taken.iter().find(|(other, _)| *other == node).map_or(0, |(_, taken)| *taken)
     }
 
-    /// The annex of write number `write`, which may be empty.
+    /// The metadata of write number `write`, which may be empty.
     #[inline]
     pub(crate) fn of(&self, write: usize) -> &[u8] {
         let Some(end) = self.ends.get(write) else { return &[] };
         &self.bytes[write.checked_sub(1).map_or(0, |before| self.ends[before])..*end]
     }
 
-    /// Removes the answers that these annexes carry.
+    /// Removes the answers that this metadata carries.
     #[inline]
     pub(crate) fn remove_logged(&self, unlogged: &mut Vec<Unlogged>) {
         if !self.taken.is_empty() {

@@ -1,0 +1,184 @@
+//! Has a leader's machine decide commands, and proposes what they write.
+
+use raft::{EntryId, Time};
+use raftlog::Log;
+use runtime::{Disk, pulse};
+
+use super::Replica;
+use super::decisions::Answer;
+use super::leading::{Led, Writes};
+use super::metadata::{self, Unlogged};
+use super::task::{Decision, Ended};
+use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
+use crate::base::health::Doing;
+use crate::request::{Kind, Offer, RequestHead, encoded, offers};
+use crate::shard::answers::WALK_BLOCKS;
+use crate::shard::turn::Turn;
+
+/// A task takes no further command after this much work: about 10 ms. Answers then leave as the commands end.
+const UNITS_PER_TASK_MAX: u64 = 200_000;
+
+impl Replica {
+    /// Notes what has kept the machine from a decision, and returns whether anything has.
+    pub(crate) fn note_obstacle(&mut self) -> bool {
+        let obstacle = self.machine.with_locks(|locks| locks.obstacle()).flatten();
+        self.as_leader().set_obstacle(obstacle);
+        obstacle.is_some()
+    }
+
+    /// The decision on the first of `requests`: the one that is ready, or a new one. `None`: they must wait.
+    pub(crate) fn decision(
+        &mut self,
+        turn: &mut Turn,
+        unix_ms: u64,
+        requests: &[Offer<'_>],
+    ) -> Option<Decision> {
+        let commands: Vec<_> = requests
+            .iter()
+            .filter(|(head, _)| head.kind != Kind::Read)
+            .map(|(_, body)| encoded(*body))
+            .collect();
+        let are_forwarded = requests.iter().any(|(head, _)| head.is_forwarded);
+        let may_span =
+            requests.iter().any(|(head, _)| head.kind == Kind::Decide && head.reply_to.lane().may_span());
+        let (term, last) = (self.raft.term(), self.raft.last());
+        if let Some(mut ready) = self.decisions.ready.take()
+            && (ready.term, ready.last) == (term, last)
+        {
+            let same = ready.commands.iter().zip(&commands).take_while(|(old, new)| old == new).count();
+            if let Ok(Some(decided)) = &mut ready.decided {
+                decided.truncate(same);
+            }
+            if same > 0 {
+                runtime::mark!("task.decided");
+                return Some(*ready);
+            }
+        }
+        if self.has_resumed {
+            self.decisions.is_awaited = true;
+            return None;
+        }
+        let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
+        turn.health().does(doing);
+        let began = turn.read_clock();
+        let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
+            let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
+            let decide = || {
+                worker.machine.inspect(|machine| {
+                    let mut some =
+                        (commands.chunks(PREFETCHED_MAX).map(|next| next.iter().map(Vec::as_slice)))
+                            .inspect(|next| machine.look_ahead(Ahead::Caches(&mut next.clone())))
+                            .flatten()
+                            .take_while(|_| pulse::counted() < until);
+                    machine.decide(
+                        unix_ms,
+                        Matter::Commands {
+                            commands: &mut some,
+                            are_forwarded,
+                            may_span,
+                            group,
+                            term,
+                            proposed,
+                        },
+                    )
+                })
+            };
+            let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
+            Ended::Decided(Decision { term, last, unix_ms, commands, decided })
+        });
+        turn.health().does(Doing::Turn);
+        turn.count_machine_time(began, turn.read_clock());
+        match ended? {
+            Ended::Decided(decision) => Some(decision),
+            _ => unreachable!("the task above decides"),
+        }
+    }
+
+    /// Leads requests as far as they are decided, and counts them. `None`: there is no room. `decided` has the bytes and the result
+    /// of each that is no read.
+    pub(crate) fn propose_decided<D: Disk>(
+        &mut self,
+        (now, unix_ms): (Time, u64),
+        log: &mut Log<D>,
+        (requests, is_plain): (&[Offer<'_>], &dyn Fn(usize) -> bool),
+        mut decided: impl ExactSizeIterator<Item = (Vec<u8>, Decided)>,
+    ) -> Option<usize> {
+        let (count, term) = (decided.len(), self.raft.term());
+        let (mut commands, mut answers, mut published) =
+            (Vec::with_capacity(requests.len()), Vec::with_capacity(count), Vec::new());
+        let (mut index, mut only_read) = (self.raft.last(), Vec::new());
+        metadata::prune(&mut self.decisions.unlogged, requests);
+        let unlogged_before = self.decisions.unlogged.len();
+        for (at, (head, body)) in requests.iter().enumerate() {
+            if head.kind == Kind::Read {
+                only_read.extend((!head.reply_to.is_independent()).then_some(None));
+                commands.push((**head, encoded(*body)));
+                continue;
+            }
+            let Some((asked, decided)) = decided.next() else { break };
+            if is_plain(at) {
+                runtime::mark!("decide.plain_write_between");
+                index = index.next();
+                commands.push((**head, asked));
+                continue;
+            }
+            let (Decided::Write { reply: answer, .. } | Decided::Read { query: answer, .. }) = &decided;
+            self.decisions
+                .unlogged
+                .extend(head.reply_to.origin().map(|origin| Unlogged::new(origin, answer)));
+            let (kind, command) = match decided {
+                Decided::Write { command, reply, published } => {
+                    index = index.next();
+                    let asked = if head.is_forwarded { Vec::new() } else { asked };
+                    answers.push(Answer { entry: EntryId { term, index }, reply, published, command: asked });
+                    (Kind::Write, command)
+                }
+                Decided::Read { query, published: more } => {
+                    published.extend(more);
+                    only_read.push(Some(asked));
+                    (Kind::Read, query)
+                }
+            };
+            commands.push((RequestHead { kind, ..**head }, command));
+        }
+        if self.lead(now, Some(unix_ms), log, Writes::Logged, &offers(&commands)) != Led::All {
+            self.decisions.unlogged.truncate(unlogged_before);
+            return None;
+        }
+        self.reads.note_commands(only_read);
+        // The machine may have left some for later.
+        self.decisions.is_awaited = commands.len() < requests.len();
+        self.decisions.proposed += count as u64;
+        self.decisions.answers.extend(answers);
+        self.decisions.published.extend(published);
+        Some(commands.len())
+    }
+
+    /// Drops the decision that is ready.
+    pub(crate) fn forget_decision(&mut self) {
+        self.decisions.ready = None;
+    }
+
+    /// Takes the messages that are ready to be published.
+    #[inline]
+    pub(crate) fn take_published(&mut self) -> std::vec::Drain<'_, Vec<u8>> {
+        self.decisions.published.drain(..)
+    }
+
+    /// Notes that a request waits until the whole log is applied.
+    pub(crate) fn await_log(&mut self) {
+        self.decisions.is_awaited = true;
+    }
+
+    pub(crate) fn is_log_awaited(&self) -> bool {
+        self.decisions.is_awaited
+    }
+
+    /// Ends that wait if the request can go on, and returns whether it has.
+    #[inline]
+    pub(crate) fn end_log_wait(&mut self) -> bool {
+        let is_over = self.decisions.is_awaited && (!self.raft.is_leader() || self.has_applied_all());
+        self.decisions.is_awaited &= !is_over;
+        is_over
+    }
+}

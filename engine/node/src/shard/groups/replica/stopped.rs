@@ -1,0 +1,56 @@
+//! Replicas that have stopped: their state machine met an unknown command, or panicked.
+//!
+//! A stopped replica still holds the log, votes and acknowledges, so that its group goes on. It lets others
+//! lead. It applies again after the next start, or from a newer snapshot of its leader.
+
+use raft::Index;
+
+use super::Replica;
+use crate::request::Outcome;
+use crate::shard::turn::Turn;
+
+impl Replica {
+    /// After applying: reports that it has stopped or goes on. Returns whether it has stopped.
+    #[inline]
+    pub(crate) fn follow_stop(&mut self, turn: &mut Turn) -> bool {
+        if self.has_stopped() != self.is_stop_reported {
+            self.report_stop(turn);
+        }
+        if self.is_stop_reported {
+            self.deferred_reads.drop_before(Index(u64::MAX), |to| turn.answers.retry_or_refuse(to));
+        }
+        self.is_stop_reported
+    }
+
+    #[cold]
+    fn report_stop(&mut self, turn: &mut Turn) {
+        let stop = self.machine.stop();
+        let (group, entry) = (self.group, stop.and_then(|stop| stop.entry));
+        let description = stop.map(|stop| {
+            let at = stop.entry.map(|entry| format!("at entry {entry}: ")).unwrap_or_default();
+            format!("{at}{}", stop.reason)
+        });
+        match &description {
+            Some(reason) => {
+                runtime::mark!("group.stopped");
+                tracing::error!(
+                    %group, %reason,
+                    "the group has stopped on this node, and all others go on; start a version that applies the entry"
+                );
+            }
+            None => tracing::info!(%group, "goes on, from a snapshot of its leader"),
+        }
+        self.is_stop_reported = description.is_some();
+        self.raft.set_aside(turn.now, description.is_some());
+        self.needs_blocks = false;
+        self.loaded.clear();
+        // Their entries are in the log, and others may apply them.
+        let answers = &mut turn.answers;
+        self.waiters.drop_to(Index(u64::MAX), |waiter| answers.fail(waiter, Outcome::Unknown));
+        match entry {
+            Some(entry) => self.hold_entry(turn, entry),
+            None => turn.directory.stops.withdraw(group, turn.settings.boot),
+        }
+        turn.directory.groups.publish_stop(group, description);
+    }
+}

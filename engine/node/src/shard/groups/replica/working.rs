@@ -1,0 +1,83 @@
+//! Starts and resumes the [task](super::task) of a replica.
+
+use std::time::Duration;
+
+use raft::Time;
+use snapshot::Lookups;
+
+use super::Replica;
+use super::task::{self, Ended, Worker};
+use crate::base::health::Doing;
+use crate::shard::turn::Turn;
+
+/// A task that takes longer than this is logged.
+const LOGGED_AFTER: Duration = Duration::from_secs(1);
+
+impl Replica {
+    /// Whether a paused task has its machine.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// Runs a call of the machine as a task. `None`: it has paused, and the replica is busy.
+    #[inline]
+    pub(crate) fn start_task(
+        &mut self,
+        lookups: &Lookups,
+        doing: Doing,
+        call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
+    ) -> Option<Ended> {
+        let reply = std::mem::take(&mut self.reply);
+        let worker = Worker { machine: self.machine.lend(), attempts: self.attempts, reply };
+        match task::start(&self.pulse, lookups, doing, worker, call) {
+            Ok((worker, ended)) => self.give_back(worker).then_some(ended),
+            Err(paused) => {
+                self.task = Some(paused);
+                None
+            }
+        }
+    }
+
+    /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
+    #[inline]
+    fn give_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
+        self.task = None;
+        let is_current = self.machine.give_back(machine);
+        runtime::mark!("task.replaced", !is_current);
+        if is_current {
+            (self.attempts, self.reply) = (attempts, reply);
+        }
+        is_current
+    }
+
+    /// Runs a slice of the paused task. Returns the bytes of the entry that it has applied, if it has ended, and the present time.
+    pub(crate) fn resume_task(&mut self, turn: &mut Turn) -> (Option<u64>, Time) {
+        let task = self.task.as_mut().expect("a busy replica has a task");
+        if !self.raft.is_leader() {
+            task.kill_script(); // the next leader runs it
+        }
+        let (doing, since) = (task.doing, *task.since.get_or_insert(turn.now));
+        turn.health().does(doing);
+        let (ended, now) = (task.resume(), turn.read_clock());
+        let Some((worker, ended)) = ended else { return (None, now) };
+        let took = now.saturating_sub(since);
+        if took >= LOGGED_AFTER {
+            tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
+        }
+        let before = self.unflushed.bytes();
+        if self.give_back(worker) {
+            self.end_task(ended, &mut turn.answers);
+        }
+        let bytes = self.measure_memtable() - before;
+        if bytes > 0 {
+            self.unflushed.add_work(took);
+        }
+        self.has_resumed = true;
+        (Some(bytes), now)
+    }
+
+    /// Ends the script of the paused task, and returns whether there is one.
+    pub(crate) fn kill_script(&mut self) -> bool {
+        self.task.as_mut().is_some_and(|task| task.kill_script())
+    }
+}
