@@ -187,3 +187,18 @@ fn the_first_script_after_a_new_time_limit_has_it() {
     let reply = client.call(&[b"EVAL", b"while true do end", b"0"]).expect("a reply");
     assert!(matches!(&reply, Value::Error(words) if words.contains("501 ms")), "{reply:?}");
 }
+
+#[test]
+fn confirmed_scripts_take_no_room_from_loaded_ones() {
+    let cluster = start(Options { nodes: 1, ..Options::default() });
+    let client = &mut connect(cluster.address(1));
+    let text = |number: usize| format!("return({number})--{}", "x".repeat(1_000_000));
+    let confirm = |number| {
+        let name =
+            lines(client, &format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {}", text(number))).text().unwrap();
+        lines(client, &format!("EVAL {} 0; SCRIPT EXISTS {name}", text(number)))
+            == Value::Array(vec![Value::Integer(1)])
+    };
+    assert_eq!(Vec::from_iter((0..9).map(confirm)), Vec::from_iter((0..9).map(|number| number < 4)));
+    assert_eq!(lines(client, &format!("SCRIPT LOAD {}", text(8))).error_code(), None);
+}

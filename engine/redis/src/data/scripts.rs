@@ -17,7 +17,7 @@ const LEN_MAX: usize = 10_000;
 pub(crate) enum Origin {
     /// By SCRIPT LOAD.
     Loaded = 0,
-    /// It came by EVAL and was used again. Nodes need not send its text any more.
+    /// It came by EVAL, and was used again or confirmed by SCRIPT EXISTS. Nodes need not send its text any more.
     Reused = 1,
 }
 

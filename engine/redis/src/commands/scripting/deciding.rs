@@ -21,13 +21,15 @@ impl Decision<'_, '_> {
         let (script, is_stored) = Script::parse_sent(args).ok_or("ERR syntax error")?;
         self.leader.scripts.follow(self.keys.scripts());
         match script {
-            Script::Load(text) => reply::bulk(out, &self.load_script(text, is_stored)?),
+            Script::Load(text) => {
+                reply::bulk(out, &self.load_script(text, is_stored.then_some(Origin::Loaded))?)
+            }
             Script::Confirm(scripts) => {
                 reply::array_header(out, scripts.len());
                 for [name, text] in scripts {
                     let is_known = name_of(name).is_some_and(|sha| {
                         self.keys.scripts().get(&sha).is_some()
-                            || sha_of(text) == sha && self.load_script(text, true).is_ok()
+                            || sha_of(text) == sha && self.load_script(text, Some(Origin::Reused)).is_ok()
                     });
                     reply::integer(out, i64::from(is_known));
                 }
@@ -59,16 +61,14 @@ impl Decision<'_, '_> {
         Ok(())
     }
 
-    /// Compiles a script, stores it if `is_stored`, and returns its name.
-    fn load_script(&mut self, text: &[u8], is_stored: bool) -> Result<Sha, String> {
+    /// Compiles a script, stores it if it has an `origin`, and returns its name.
+    fn load_script(&mut self, text: &[u8], origin: Option<Origin>) -> Result<Sha, String> {
         let sha = sha_of(text);
-        let is_new = is_stored && !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _)));
-        if is_new {
-            self.keys.scripts().check_room(Origin::Loaded, text)?;
-        }
+        let origin = origin.filter(|_| !matches!(self.keys.scripts().get(&sha), Some((Origin::Loaded, _))));
+        origin.map_or(Ok(()), |origin| self.keys.scripts().check_room(origin, text))?;
         self.leader.scripts.keep(text, &self.leader.budget)?;
-        if is_new && !runtime::mutant!("scripts.load_stays_with_leader") {
-            self.write_own(&[b"script", STORE, &[Origin::Loaded as u8], text]);
+        if let Some(origin) = origin.filter(|_| !runtime::mutant!("scripts.load_stays_with_leader")) {
+            self.write_own(&[b"script", STORE, &[origin as u8], text]);
         }
         Ok(sha)
     }
