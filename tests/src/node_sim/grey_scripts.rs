@@ -81,7 +81,7 @@ pub fn all_nodes_name_one_master(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A Sentinel client hears of a node's return, and an application does not. A series of new settings moves no leader.
+/// A Sentinel client hears of a node's return twice, in case it subscribes late, and an application does not. A series of new settings moves no leader.
 pub fn a_return_is_announced_and_settings_are_no_fault(mut random: Rng, trace: Trace) {
     let mut script = calm(&mut random, trace, 3, |_| {});
     script.lead_group(GroupId(0), 1);
@@ -96,7 +96,7 @@ pub fn a_return_is_announced_and_settings_are_no_fault(mut random: Rng, trace: T
     script.restart(2);
     script.pass(3_000_000);
     let heard = script.replies(0);
-    let is_right = matches!(&heard[2..], [event] if event.items().is_some_and(|words| words[1..3] == [bulk("[-+]sdown"), bulk("-sdown")]));
+    let is_right = matches!(&heard[2..], [event, again] if event == again && event.items().is_some_and(|words| words[1..3] == [bulk("[-+]sdown"), bulk("-sdown")]));
     script.claim(is_right, &format!("a subscriber hears {heard:?}"));
     script.end();
 }

@@ -1,5 +1,7 @@
 //! The events of a failover: when a client's [seat](node::directory::seats) gets another node, each node tells its subscribers.
 
+use std::time::Duration;
+
 use node::base::level::CHECKUPS;
 use node::directory::seats::{Seat, Seats};
 use redis::{ClusterView, Node, Session};
@@ -7,6 +9,9 @@ use redis::{ClusterView, Node, Session};
 use crate::clients::Clients;
 use crate::clients::connection::closing::is_tool;
 use crate::clients::view::{SINGLE_SEAT, View};
+
+/// A node's return is announced again after this time. A client forgets a Sentinel that is down, and may subscribe only after its return.
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// The seats as this shard's subscribers know them, and the nodes of that time: a removed one is in no later table.
 #[derive(Default)]
@@ -17,6 +22,8 @@ pub(crate) struct Announced {
     was_older: bool,
     /// The nodes that were out of reach at the last review.
     away: Vec<raft::NodeId>,
+    /// The returns that are announced again, and when.
+    repeated: Vec<(raft::NodeId, raft::Time)>,
 }
 
 impl Clients {
@@ -68,7 +75,12 @@ impl Clients {
     pub(crate) fn follow_returns(&mut self) {
         self.view.refresh(self.connections.now, self.connections.service);
         let away = self.view.nodes().iter().filter(|node| !node.reachable).map(|node| node.id).collect();
-        for id in std::mem::replace(&mut self.messaging.announced.away, away) {
+        let (announced, now) = (&mut self.messaging.announced, self.connections.now);
+        let mut returned = std::mem::replace(&mut announced.away, away);
+        returned.retain(|id| !announced.away.contains(id));
+        announced.repeated.extend(returned.iter().map(|id| (*id, now + REPEAT_AFTER)));
+        returned.extend(announced.repeated.extract_if(.., |(_, at)| *at <= now).map(|(id, _)| id));
+        for id in returned {
             if let Some(node) = self.view.nodes().iter().find(|node| node.id == id && node.reachable).cloned()
             {
                 self.tell_subscribers(|session, view, names, out| {
