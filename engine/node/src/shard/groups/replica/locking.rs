@@ -1,28 +1,11 @@
-//! Whether a replica's application has [locks](crate::app::Locks), and whether they judge requests.
+//! Opens the [locks](crate::app::Locks) of a leader's application, so that they judge requests.
 
 use net::ranges::RangeVersion;
-use raft::Term;
 
 use super::Replica;
-use super::machine::Machine;
+use super::lock_state::Locking;
 use crate::app::Status;
 use crate::shard::groups::leader::LockTable;
-
-/// Whether an application has locks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Locking {
-    Never,
-    /// A slot move would give it some. The replica has last made sure that it has none as the leader of this term.
-    LackingIn(Term),
-    Present,
-}
-
-impl Locking {
-    pub(super) fn of(machine: &Machine) -> Locking {
-        let without = || machine.status().has_locks.map_or(Locking::Never, |_| Locking::LackingIn(Term(0)));
-        machine.with_locks(|_| Locking::Present).unwrap_or_else(without)
-    }
-}
 
 impl Replica {
     /// Opens the locks for a leader's term. False: entries of earlier leaders, which may hold locks, are not applied yet.

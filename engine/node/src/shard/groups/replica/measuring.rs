@@ -5,62 +5,12 @@ use std::time::Duration;
 use raft::Time;
 
 use super::Replica;
+use super::sizes::Unflushed;
 use crate::app::{Counts, Dataset};
 use crate::shard::turn::Turn;
 
 /// A leader publishes the progress of its followers at this interval.
 const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What the machine has told of its state. A busy replica keeps its last numbers.
-#[derive(Default)]
-pub(super) struct Sizes {
-    /// As of the last applied entry.
-    dataset: Dataset,
-    hidden_bytes: u64,
-    /// As of the last review.
-    counts: Counts,
-    memory_bytes: u64,
-}
-
-/// The entries that a replica has applied since its newest checkpoint: their bytes, and the time that they took.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Unflushed {
-    /// At least the memory of their changes, as it was measured last.
-    pub(super) applied: u64,
-    /// The part that a checkpoint under way covers.
-    flushing: u64,
-    work: Duration,
-    flushing_work: Duration,
-}
-
-impl Unflushed {
-    pub(crate) fn bytes(self) -> u64 {
-        self.applied + self.flushing
-    }
-
-    /// About how long a start would take to apply them again.
-    pub(crate) fn work(self) -> Duration {
-        self.work + self.flushing_work
-    }
-
-    pub(crate) fn add_work(&mut self, work: Duration) {
-        self.work += work;
-    }
-
-    pub(crate) fn begin_flush(&mut self) {
-        self.flushing_work += std::mem::take(&mut self.work);
-        self.flushing += std::mem::take(&mut self.applied);
-    }
-
-    pub(crate) fn flushed(&mut self) {
-        (self.flushing, self.flushing_work) = (0, Duration::ZERO);
-    }
-
-    pub(crate) fn flush_failed(&mut self) {
-        self.applied += std::mem::take(&mut self.flushing);
-        self.work += std::mem::take(&mut self.flushing_work);
-    }
-}
 
 impl Replica {
     pub(crate) fn dataset(&self) -> Dataset {

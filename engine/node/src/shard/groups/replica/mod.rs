@@ -16,6 +16,7 @@ mod handing_over;
 mod inspection;
 pub(crate) mod leading;
 mod leases;
+mod lock_state;
 mod locking;
 pub(crate) mod machine;
 mod measuring;
@@ -24,11 +25,13 @@ mod reading;
 mod reads;
 pub(crate) mod room;
 pub(crate) mod screening;
+mod sizes;
 mod skipping;
 pub(crate) mod skips;
 mod stopped;
 pub(crate) mod task;
 pub(crate) mod time;
+mod timekeeping;
 pub(super) mod waiters;
 mod working;
 
@@ -60,13 +63,13 @@ use decisions::Decisions;
 use deferred_reads::DeferredReads;
 use feed::Feed;
 use growth::Growth;
-use locking::Locking;
+use lock_state::Locking;
 use machine::Machine;
-use measuring::{Sizes, Unflushed};
 use reads::ReadQueue;
+use sizes::{Sizes, Unflushed};
 use skips::Skips;
 use task::Paused;
-use time::Timekeeping;
+use timekeeping::Timekeeping;
 use waiters::Waiters;
 
 /// One group's member on this shard. Other parts drive its core and its machine, and reach the rest through its methods.

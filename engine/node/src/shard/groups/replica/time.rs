@@ -9,8 +9,8 @@ use runtime::Disk;
 use super::Replica;
 use super::group_clock::GroupClock;
 use super::leading::{Led, Writes};
-use super::machine::Machine;
-use crate::app::{LoggedTime, Status};
+use super::timekeeping::TimeEntry;
+use crate::app::Status;
 use crate::base::level::SHIFTS;
 use crate::request::{Encode, Offer, Offers};
 use crate::shard::peers::Peers;
@@ -19,33 +19,6 @@ use crate::shard::turn::Turn;
 /// An idle group gets a time entry at most this often. Expired keys are invisible already: only memory waits.
 /// The timers of a program's machine do not wait for it.
 const TIME_ENTRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What a replica knows of its group's time.
-#[derive(Default)]
-pub(super) struct Timekeeping {
-    clock: GroupClock,
-    /// The time of its log, as of the last applied entry.
-    pub(super) logged: Option<LoggedTime>,
-    /// The earliest time at which its state changes by itself, in milliseconds since 1970.
-    pub(super) due_ms: u64,
-    pub(super) entry: TimeEntry,
-}
-
-impl Timekeeping {
-    pub(super) fn of(machine: &Machine) -> Timekeeping {
-        Timekeeping { logged: machine.status().time, ..Timekeeping::default() }
-    }
-}
-
-/// A leader's newest time entry.
-#[derive(Clone, Copy, Default)]
-pub(super) struct TimeEntry {
-    /// Its index until it is applied, then zero.
-    pub(super) index: Index,
-    pub(super) proposed_at: Time,
-    /// The latest time that it or an entry behind it tells.
-    pub(super) unix_ms: u64,
-}
 
 /// What a replica finds when it compares its group's time with the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq)]
