@@ -1,6 +1,7 @@
 //! The balancer at real nodes. Other tests share their cores, so groups split for their size here, and not for their load.
 
 use std::process::Output;
+use std::sync::mpsc;
 use std::time::Instant;
 
 use ringraft::cli::certificates::Certificates;
@@ -151,4 +152,32 @@ fn connections_follow_their_keys_to_the_new_shard_and_keep_their_state() {
     let has_moved =
         || succeeded(&run(&load))["groups"] == serde_json::json!([2, 2]) && relocated(&cluster) >= 3;
     assert!(poll::until(Instant::now() + PATIENCE, has_moved));
+}
+
+#[test]
+fn a_list_of_clients_has_each_connection_once_while_they_change_their_shards() {
+    const CLIENTS: usize = 6;
+    let cluster = start(Options { nodes: 1, groups: Some(2), shards: 2, ..Options::default() });
+    let (mut lister, mut clients) =
+        (connect(cluster.address(1)), [(); CLIENTS].map(|()| connect(cluster.address(1))));
+    clients.iter_mut().for_each(|client| drop(lines(client, "CLIENT SETNAME mover")));
+    std::thread::scope(|scope| {
+        let (_goes_on, end) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while end.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                assert_eq!(
+                    lines(&mut lister, "CLIENT LIST").text().unwrap().matches("name=mover").count(),
+                    CLIENTS
+                );
+            }
+        });
+        for read in ["GET a", "GET b"].repeat(3) {
+            let (before, deadline) = (relocated(&cluster), Instant::now() + PATIENCE);
+            let work = || {
+                (0..300).for_each(|turn| drop(lines(&mut clients[turn % CLIENTS], read)));
+                relocated(&cluster) > before
+            };
+            assert!(poll::until(deadline, work));
+        }
+    });
 }

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::resp::reply;
 use raft::{GroupId, Time};
 use redis::notice::Notice;
 use redis::{Broadcast, ClientsAsk, ClusterView};
@@ -17,6 +16,7 @@ use super::connection::spreading::Directive;
 use super::messaging::broadcasts::Reach;
 use super::messaging::notices::called_node;
 use super::shared::Shared;
+use super::transit::UnderWay;
 use crate::setup::RedisSetup;
 use node::app::{Events, Fed, SharedSetup};
 use node::base::io::{Action, Input};
@@ -50,18 +50,8 @@ pub(super) enum Message {
     Subscribed,
     /// Shard 0 has decided where connections go.
     Relocate(Directive),
-}
-
-impl Clients {
-    fn answer_ask(&mut self, host: &mut Host<'_>, ask: &ClientsAsk, reply_to: ReplyTo) {
-        let (lines, count) = self.on_clients_ask(ask, reply_to, host.actions());
-        let mut answer = Vec::new();
-        match ask {
-            ClientsAsk::List(_) => reply::bulk(&mut answer, &lines),
-            _ => reply::integer(&mut answer, count.cast_signed()),
-        }
-        host.answer(reply_to, &answer);
-    }
+    /// It follows a visit, and keeps connections from moving until the shard has had that.
+    Visited(UnderWay),
 }
 
 impl Front for Clients {
@@ -100,6 +90,7 @@ impl Front for Clients {
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
             Message::Relocate(directive) => self.follow_directive(&directive),
+            Message::Visited(under_way) => drop(under_way),
             Message::Subscribed => self.messaging.note_subscriptions(),
         }
     }
@@ -150,10 +141,7 @@ impl Front for Clients {
         if self.messaging.take_news() {
             self.tell_changed_counts(host);
         }
-        if !self.connections.has_output()
-            && self.clients_asks.is_empty()
-            && self.messaging.queued().is_empty()
-        {
+        if !self.connections.has_output() && !self.has_visits() && self.messaging.queued().is_empty() {
             return;
         }
         for ask in self.connections.take_forwarded() {
@@ -161,17 +149,8 @@ impl Front for Clients {
             host.other_shards()
                 .for_each(|shard| host.send(shard, Message::Ask(ask.clone(), ReplyTo::Nobody)));
         }
-        for (ask, socket, reply) in std::mem::take(&mut self.clients_asks) {
-            for shard in 0..self.directory.placement.shards {
-                let reply_to = ReplyTo::part(socket, reply, shard.into());
-                if shard == self.shard {
-                    self.answer_ask(host, &ask, reply_to);
-                } else {
-                    host.send(shard, Message::Ask(ask.clone(), reply_to.seen_from_other_shards(self.shard)));
-                }
-            }
-        }
         self.send_broadcasts(host);
+        self.begin_visits(host);
     }
 
     fn tick(&mut self, actions: &mut Vec<Action>) {

@@ -23,6 +23,7 @@ mod shared;
 mod suspended;
 #[cfg(test)]
 mod tests;
+mod transit;
 mod view;
 
 use std::collections::VecDeque;
@@ -57,7 +58,7 @@ use node::metrics::Rates;
 use node::request::{Outcome, ReplyTo};
 use node::shard::front::StoreRequest;
 use node::shard::settings::ShardSettings;
-use redis::{ClientsAsk, ClusterView};
+use redis::ClusterView;
 
 /// All clients of a shard.
 struct Clients {
@@ -91,11 +92,11 @@ struct Clients {
     syncing: Option<suspended::syncing::Syncing>,
     monitors: Monitors,
     pause: Pause,
+    visits: operators::visits::Visits,
     rates: Rates,
     calls: CallCounter,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
-    clients_asks: Vec<(ClientsAsk, SocketId, u64)>,
 }
 
 impl Clients {
@@ -141,7 +142,7 @@ impl Clients {
             calls: CallCounter::of(shared.call_statistics(settings.shard)),
             store_requests: VecDeque::new(),
             shared,
-            clients_asks: Vec::new(),
+            visits: Default::default(),
         }
     }
 

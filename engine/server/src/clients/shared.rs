@@ -8,6 +8,7 @@ use redis::ScriptTexts;
 use redis::activity::{CountedCalls, Journal};
 
 use super::messaging::relay::Heard;
+use super::transit::Transit;
 use crate::audience::Audience;
 
 pub(super) struct Shared {
@@ -16,6 +17,7 @@ pub(super) struct Shared {
     pub(super) has_workers: AtomicBool,
     /// A thread serves a SYNC.
     pub(super) is_syncing: AtomicBool,
+    pub(super) transit: Transit,
     heard: Mutex<Heard>,
     journal: Mutex<Journal>,
     script_texts: Mutex<ScriptTexts>,
@@ -41,6 +43,7 @@ impl Shared {
             audience: Arc::default(),
             has_workers: AtomicBool::new(false),
             is_syncing: AtomicBool::new(false),
+            transit: Transit::default(),
             heard: Mutex::default(),
             journal: Mutex::default(),
             script_texts: Mutex::default(),

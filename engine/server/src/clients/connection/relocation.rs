@@ -18,6 +18,7 @@ use super::{Connection, Usage, WrittenGroups};
 use crate::clients::Clients;
 use crate::clients::bodies::Requests;
 use crate::clients::front::Message;
+use crate::clients::transit::UnderWay;
 use node::base::io::Action;
 use node::request::RequestHead;
 use node::shard::front::Host;
@@ -106,6 +107,7 @@ struct Belongings {
     input: InputBuffer,
     written: WrittenGroups,
     connected_at: Time,
+    under_way: UnderWay,
 }
 
 impl Connection {
@@ -250,6 +252,10 @@ impl Clients {
     }
 
     fn send_off(&mut self, index: usize, shard: u16, actions: &mut Vec<Action>) {
+        let Some(under_way) = self.shared.transit.begin_move() else {
+            self.connections[index].affinity.leaves_for = None;
+            return self.connections.touch(index);
+        };
         let Some(client) = self.connections.remove(index) else { return };
         runtime::mark!("relocation.left");
         self.usage.replace(client.counted, Usage::default());
@@ -259,13 +265,13 @@ impl Clients {
         actions.push(Action::Relocate {
             socket,
             shard,
-            state: Box::new(Belongings { session, parser, input, written, connected_at }),
+            state: Box::new(Belongings { session, parser, input, written, connected_at, under_way }),
         });
     }
 
     /// Takes a connection from another shard.
     pub(crate) fn settle(&mut self, socket: SocketId, state: Box<dyn Any + Send>, actions: &mut Vec<Action>) {
-        let Belongings { session, parser, input, written, connected_at } =
+        let Belongings { session, parser, input, written, connected_at, under_way: _under_way } =
             *state.downcast().expect("the fronts of a node are of one type");
         let mut client = Box::new(Connection::new(self.connections.now, socket, session));
         (client.parser, client.input, client.written, client.connected_at) =

@@ -61,6 +61,20 @@ impl Clients {
         reach: Reach,
         reply_to: ReplyTo,
     ) {
+        match **what {
+            Broadcast::Clients { .. } if reach.shards => self.queue_cluster_visit(what, reach, reply_to),
+            _ => self.begin_broadcast(host, what, reach, reply_to),
+        }
+    }
+
+    /// The same, without regard to connections that change their shards.
+    pub(crate) fn begin_broadcast(
+        &mut self,
+        host: &mut Host<'_>,
+        what: &Arc<Broadcast>,
+        reach: Reach,
+        reply_to: ReplyTo,
+    ) {
         let mut counts = match **what {
             Broadcast::KillScripts => {
                 SubscriberCounts::received(host.kill_scripts() + self.cross_group.kill_scripts())

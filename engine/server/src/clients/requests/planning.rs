@@ -13,6 +13,7 @@ use crate::clients::connection::limits;
 use crate::clients::connection::pace::INITIAL_WINDOW;
 use crate::clients::connection::table::request_kind;
 use crate::clients::connection::{Connection, Suspension};
+use crate::clients::operators::visits::Visit;
 use crate::clients::suspended::setup;
 use node::request::files::FilesRequest;
 use node::request::{Class, Form, Purpose, ReplyTo, RequestHead, Ticket};
@@ -195,7 +196,7 @@ impl Clients {
             Plan::Clients(ask, gather) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.replies.begin_gather(reply, gather(usize::from(self.directory.placement.shards)));
-                self.clients_asks.push((ask, socket, reply));
+                self.queue_visit(Visit::Node(ask, socket, reply));
             }
             Plan::Wait { replicas, timeout } => {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
