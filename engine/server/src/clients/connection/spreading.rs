@@ -11,16 +11,18 @@ const BUSY_MIN: usize = 700;
 const SATURATED_MIN: usize = 900;
 /// Fewer shards serve if their load would stay below this.
 const LIGHT_MAX: usize = 500;
-/// A new helper's core has room for this percentage of what the busiest shard uses.
-const ROOM_PERCENT_MIN: usize = 75;
-/// Helpers whose cores have less room than this only take turns with other programs, unless they add the second share of a core.
-const ROOM_MIN: usize = 250;
+/// A helper's core has this much room. Less is only the pauses of other programs, such as a client on the same machine.
+const FREE_CORE: usize = 850;
+/// Shards that are held to a small quota need only this multiple of what the busiest one uses.
+const ROOM_TIMES_USED: usize = 3;
+/// Shards take turns with other programs if they wait for this percentage of the time that they run, and add less than this share of a core.
+const WAITING_PERCENT_MIN: usize = 25;
 const GAIN_MIN: usize = 200;
 /// The hosts serve no connections beside this many helpers for each.
 const HELPERS_FOR_HOST: usize = 3;
 /// A shard serves at least this many busy connections.
 const CONNECTIONS_MIN: usize = 2;
-/// The reviews in a row after which fewer shards serve: with few busy connections, with a light load, and with none. A pause between
+/// The reviews in a row after which fewer shards serve: with few busy connections or cores, with a light load, and with none. A pause between
 /// two runs of a benchmark thus changes nothing.
 const FEW_REVIEWS: u32 = 3;
 const LIGHT_REVIEWS: u32 = 10;
@@ -73,6 +75,12 @@ fn sum(loads: &[ShardLoad], shards: &[u16], part: fn(CoreLoad) -> u16) -> usize 
     shards.iter().map(|shard| usize::from(part(loads[usize::from(*shard)].core))).sum()
 }
 
+/// The room that a helper of these shards needs.
+fn room_needed(loads: &[ShardLoad], shards: &[u16]) -> usize {
+    let used = shards.iter().map(|shard| loads[usize::from(*shard)].core.used).max().unwrap_or(0);
+    (ROOM_TIMES_USED * usize::from(used)).min(FREE_CORE)
+}
+
 impl Spreading {
     /// The shards that serve while the connections are spread.
     pub(crate) fn serving(&self) -> Option<&[u16]> {
@@ -104,13 +112,14 @@ impl Spreading {
         (self.idle_reviews, self.light_reviews) = (0, self.light_reviews.saturating_add(1));
         if connections < SPREAD_CONNECTIONS_MIN {
             self.helpers.take_if(|_| self.light_reviews >= FEW_REVIEWS);
-        } else if !self.do_fewer_suffice(hosts, loads) {
-            self.light_reviews = 0;
-            self.grow(hosts, loads, connections);
-        } else if self.light_reviews >= LIGHT_REVIEWS {
-            self.light_reviews = 0;
-            self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
+            return;
         }
+        match self.reviews_until_fewer(hosts, loads) {
+            None => self.grow(hosts, loads, connections),
+            Some(reviews) if self.light_reviews < reviews => return,
+            Some(_) => self.helpers = self.fewer(hosts).map(<[u16]>::to_vec),
+        }
+        self.light_reviews = 0;
     }
 
     /// The helpers of the next smaller step.
@@ -120,13 +129,16 @@ impl Spreading {
         Some(&helpers[..helpers.len() / 2])
     }
 
-    fn do_fewer_suffice(&self, hosts: &[u16], loads: &[ShardLoad]) -> bool {
-        let Some(helpers) = &self.helpers else { return false };
+    /// After how many reviews like this one fewer shards serve. `None`: the load needs the present ones.
+    fn reviews_until_fewer(&self, hosts: &[u16], loads: &[ShardLoad]) -> Option<u32> {
+        let helpers = self.helpers.as_ref()?;
         let next = self.fewer(hosts).map_or(vec![hosts[0]], |fewer| serving(hosts, fewer));
         let sharing = if hosts.contains(&next[0]) { [hosts, helpers].concat() } else { helpers.clone() };
-        let lack_cores = sum(loads, helpers, |core| core.room) < ROOM_MIN * helpers.len()
-            && sum(loads, &sharing, |core| core.used) < usize::from(CoreLoad::WHOLE) * next.len() + GAIN_MIN;
-        lack_cores || sum(loads, &sharing, |core| core.busy) < LIGHT_MAX * next.len()
+        let (used, busy) = (sum(loads, &sharing, |core| core.used), sum(loads, &sharing, |core| core.busy));
+        let lack_cores = sum(loads, helpers, |core| core.room) < room_needed(loads, &sharing) * helpers.len()
+            && 100 * busy > (100 + WAITING_PERCENT_MIN) * used
+            && used < usize::from(CoreLoad::WHOLE) * next.len() + GAIN_MIN;
+        if lack_cores { Some(FEW_REVIEWS) } else { (busy < LIGHT_MAX * next.len()).then_some(LIGHT_REVIEWS) }
     }
 
     /// Takes on further shards if the serving ones are busy.
@@ -140,10 +152,9 @@ impl Spreading {
             _ => 1,
         };
         let (count, shards) = (hosts.len() + helpers.len(), (0..).take(loads.len()));
+        let room = room_needed(loads, &present);
         let mut free = Vec::from_iter(shards.filter(|shard| {
-            100 * usize::from(core(shard).room) >= ROOM_PERCENT_MIN * usize::from(busiest.used)
-                && !hosts.contains(shard)
-                && !helpers.contains(shard)
+            usize::from(core(shard).room) >= room && !hosts.contains(shard) && !helpers.contains(shard)
         }));
         free.sort_by_key(|shard| std::cmp::Reverse(core(shard).room));
         helpers.extend(
@@ -251,5 +262,30 @@ mod tests {
         assert_eq!(node.run(20, 100), 2);
         node.room = 100;
         assert_eq!([node.run(15, 100), node.run(3, 100)], [1, 1]);
+    }
+
+    /// The loads are those of two shards and redis-benchmark on two cores, where a second shard costs a third of the rate.
+    #[test]
+    fn a_client_on_the_same_machine_keeps_its_core() {
+        let load = |[busy, used, room]: [u16; 3], connections| ShardLoad {
+            core: CoreLoad { busy, used, room },
+            connections,
+        };
+        let mut spreading = Spreading::default();
+        for host @ [.., room] in [[800, 600, 600], [920, 860, 800], [920, 860, 900]] {
+            assert_eq!(
+                spreading.review(&[0], &[load(host, 50), load([0, 0, room], 0)]).is_some(),
+                room == 900
+            );
+        }
+        let mut reviews = |loads: [[u16; 3]; 2], count| {
+            (0..count).find_map(|_| spreading.review(&[0], &loads.map(|core| load(core, 25))))
+        };
+        assert_eq!(
+            reviews([[700, 660, 300], [400, 380, 600]], 30),
+            None,
+            "shards with cores of their own stay"
+        );
+        assert_eq!(reviews([[680, 360, 790], [250, 250, 790]], FEW_REVIEWS), Some(Directive::GoHome));
     }
 }
