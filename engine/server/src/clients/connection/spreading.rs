@@ -75,6 +75,15 @@ fn sum(loads: &[ShardLoad], shards: &[u16], part: fn(CoreLoad) -> u16) -> usize 
     shards.iter().map(|shard| usize::from(part(loads[usize::from(*shard)].core))).sum()
 }
 
+/// The load of some shards together. A shard that has spent its quota may sleep instead of waiting, so its CPU time counts as much
+/// as that of the busiest shard.
+fn load_of(loads: &[ShardLoad], shards: &[u16]) -> usize {
+    let busiest = loads.iter().map(|load| load.core).max_by_key(|core| core.busy).unwrap_or_default();
+    let by_cpu =
+        sum(loads, shards, |core| core.used) * usize::from(busiest.busy) / usize::from(busiest.used.max(1));
+    by_cpu.min(usize::from(busiest.busy) * shards.len()).max(sum(loads, shards, |core| core.busy))
+}
+
 /// The room that a helper of these shards needs.
 fn room_needed(loads: &[ShardLoad], shards: &[u16]) -> usize {
     let used = shards.iter().map(|shard| loads[usize::from(*shard)].core.used).max().unwrap_or(0);
@@ -138,7 +147,12 @@ impl Spreading {
         let lack_cores = sum(loads, helpers, |core| core.room) < room_needed(loads, &sharing) * helpers.len()
             && 100 * busy > (100 + WAITING_PERCENT_MIN) * used
             && used < usize::from(CoreLoad::WHOLE) * next.len() + GAIN_MIN;
-        if lack_cores { Some(FEW_REVIEWS) } else { (busy < LIGHT_MAX * next.len()).then_some(LIGHT_REVIEWS) }
+        if lack_cores {
+            Some(FEW_REVIEWS)
+        } else {
+            let burdens_hosts = hosts.contains(&next[0]) && load_of(loads, hosts) >= LIGHT_MAX * hosts.len();
+            (load_of(loads, &sharing) < LIGHT_MAX * next.len() && !burdens_hosts).then_some(LIGHT_REVIEWS)
+        }
     }
 
     /// Takes on further shards if the serving ones are busy.
@@ -146,9 +160,12 @@ impl Spreading {
         let mut helpers = self.helpers.clone().unwrap_or_default();
         let (present, core) = (serving(hosts, &helpers), |shard: &u16| loads[usize::from(*shard)].core);
         let Some(busiest) = present.iter().map(core).max_by_key(|core| core.busy) else { return };
-        let factor = match sum(loads, &present, |core| core.busy) / present.len() {
+        // Hosts also run their groups, so they can be saturated beside idle helpers.
+        let of_hosts = if present.starts_with(hosts) { load_of(loads, hosts) / hosts.len() } else { 0 };
+        let factor = match load_of(loads, &present) / present.len() {
             SATURATED_MIN.. => 4,
             BUSY_MIN.. => 2,
+            _ if of_hosts >= BUSY_MIN => 2,
             _ => 1,
         };
         let (count, shards) = (hosts.len() + helpers.len(), (0..).take(loads.len()));
@@ -287,5 +304,35 @@ mod tests {
             "shards with cores of their own stay"
         );
         assert_eq!(reviews([[680, 360, 790], [250, 250, 790]], FEW_REVIEWS), Some(Directive::GoHome));
+    }
+
+    /// The serving shards of a node with eight, after some reviews that find the same `busy` and `used` times.
+    fn serving_after(reviews: u32, helpers: u16, host: [u16; 2], helper: [u16; 2]) -> usize {
+        let mut spreading = Spreading { helpers: Some(Vec::from_iter(1..=helpers)), ..Spreading::default() };
+        let times =
+            std::iter::once(host).chain((1..8).map(|shard| if shard <= helpers { helper } else { [0, 0] }));
+        let loads =
+            Vec::from_iter(times.map(|[busy, used]| ShardLoad {
+                core: CoreLoad { busy, used, room: 1000 },
+                connections: 32,
+            }));
+        (0..reviews).for_each(|_| spreading.choose(&[0], &loads));
+        serving(&[0], &spreading.helpers.unwrap_or_default()).len()
+    }
+
+    #[test]
+    fn a_busy_host_is_relieved_of_its_connections_and_stays_so() {
+        assert_eq!(
+            [serving_after(1, 1, [950, 950], [300, 300]), serving_after(30, 3, [750, 750], [50, 50])],
+            [3, 3]
+        );
+    }
+
+    #[test]
+    fn helpers_that_sleep_on_a_spent_quota_count_as_busy() {
+        assert_eq!(
+            [serving_after(1, 3, [850, 80], [500, 80]), serving_after(30, 7, [880, 80], [130, 50])],
+            [7, 7]
+        );
     }
 }
