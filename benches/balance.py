@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""What the balancer gains, and what a slot move costs.
+"""What more shards and the balancer gain, and what a slot move costs.
 
-    benches/balance.py RINGRAFT [cores] [move] [quiet] [jobs]
+    benches/balance.py RINGRAFT [spread] [cores] [move] [quiet] [jobs]
 
-`cores` needs root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
+`spread` and `cores` need root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
 """
 
 import binascii
@@ -46,6 +46,11 @@ def set_request(key: bytes, value: bytes) -> bytes:
     return b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(value), value)
 
 
+def script_request(key: bytes) -> bytes:
+    text = b"for _ = 1, 8 do redis.call('incr', KEYS[1]) end return redis.status_reply('OK')"
+    return b"*4\r\n$4\r\nEVAL\r\n$%d\r\n%s\r\n$1\r\n1\r\n$%d\r\n%s\r\n" % (len(text), text, len(key), key)
+
+
 def await_idle(cpu: Callable[[], float], nodes: int = 1) -> None:
     """Waits until checkpoints and their maintenance take no more CPU."""
     before = -math.inf
@@ -55,20 +60,20 @@ def await_idle(cpu: Callable[[], float], nodes: int = 1) -> None:
 
 
 class Node:
-    """A cluster of one node with two shards, which ends with `stack`."""
+    """A cluster of one node, which ends with `stack`."""
 
-    def __init__(self, stack: contextlib.ExitStack, *args: str) -> None:
+    def __init__(self, stack: contextlib.ExitStack, *args: str, shards: int = 2) -> None:
         folder = stack.enter_context(tempfile.TemporaryDirectory(dir=TARGET))
-        self.stack, self.port = stack, random.randrange(10_000, 20_000, 10)
+        self.stack, self.port = stack, random.randrange(10_000, 20_000, 20)
         self.target = ["--target", f"127.0.0.1:{self.port}"]
-        own = ["--node", "1", "--data", folder, "--cluster", f"1=127.0.0.1:{self.port + 5}", "--client", f"127.0.0.1:{self.port}"]
-        words = [sys.argv[1], "serve", "--log", "error", "--shards", "2", *own, *args]
+        own = ["--node", "1", "--data", folder, "--cluster", f"1=127.0.0.1:{self.port + 10}", "--client", f"127.0.0.1:{self.port}"]
+        words = [sys.argv[1], "serve", "--log", "error", "--shards", str(shards), *own, *args]
         self.process = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
         stack.callback(self.process.kill)
         self.tool("status", "--wait", "60s")
         tasks = Path(f"/proc/{self.process.pid}/task").iterdir()
         named = {(task / "comm").read_text().strip(): task for task in sorted(tasks, key=lambda task: -int(task.name))}
-        self.shards = [named[f"ringraft-1-{shard}"] for shard in (0, 1)]
+        self.shards = [named[f"ringraft-1-{shard}"] for shard in range(shards)]
 
     def tool(self, *words: object) -> str:
         return output(sys.argv[1], *words, *self.target)
@@ -79,7 +84,7 @@ class Node:
     def await_rest(self) -> None:
         await_idle(lambda: cpu_seconds(Path(f"/proc/{self.process.pid}")))
 
-    def hold_shards(self) -> None:
+    def hold_shards(self, share: float = SHARE, period: int = PERIOD) -> None:
         """Holds each shard to its share of a core."""
         for task in self.shards:
             group = CONTROLLER / f"ringraft-bench-{task.name}"
@@ -87,24 +92,24 @@ class Node:
             self.stack.callback(group.rmdir)
             self.stack.callback(self.process.wait)
             self.stack.callback(self.process.kill)
-            for name, value in (("cpu.cfs_period_us", PERIOD), ("cpu.cfs_quota_us", int(SHARE * PERIOD)), ("tasks", task.name)):
+            for name, value in (("cpu.cfs_period_us", period), ("cpu.cfs_quota_us", round(share * period)), ("tasks", task.name)):
                 (group / name).write_text(str(value))
 
 
 class Pipelines:
-    """Lasting connections that send pipelines of SETs, each within one hash tag."""
+    """Lasting connections that send pipelines of scripts, each within one hash tag."""
 
     def __init__(self, node: Node, keeps_tag: bool) -> None:
         self.node, self.selector = node, selectors.DefaultSelector()
         tags = sorted((b"%d" % number for number in range(TAGS)), key=lambda tag: binascii.crc_hqx(tag, 0) % 16384)
-        pipeline = lambda tag: b"".join(set_request(b"{%s}%d" % (tag, random.randrange(2000)), b"xxx") for _ in range(PIPELINE))
+        pipeline = lambda tag: b"".join(script_request(b"{%s}%d" % (tag, random.randrange(2000))) for _ in range(PIPELINE))
         for number in range(CONNECTIONS):
             own = [tags[number * TAGS // CONNECTIONS]] * TAGS if keeps_tag else tags
             connection = node.stack.enter_context(socket.create_connection(("127.0.0.1", node.port)))
             self.selector.register(connection, selectors.EVENT_READ, [[pipeline(tag) for tag in own], 0])
 
     def run(self, seconds: float) -> list[float]:
-        """The SETs a second, and the busier shard's share of the CPU of both."""
+        """The scripts a second, and the busier shard's share of the CPU of both."""
         began, before, replies, waiting = time.monotonic(), [cpu_seconds(task) for task in self.node.shards], 0, CONNECTIONS
         for key in self.selector.get_map().values():
             key.fileobj.sendall(random.choice(key.data[0]))
@@ -123,6 +128,27 @@ class Pipelines:
         return [replies / (time.monotonic() - began), max(used) / sum(used)]
 
 
+def benchmark(node: Node, test: str, pipeline: int, requests: float) -> tuple[float, float]:
+    """The rate of redis-benchmark at the first port, and the microseconds of the node's CPU for a request."""
+    process, count = Path(f"/proc/{node.process.pid}"), round(requests)
+    before = cpu_seconds(process)
+    report = output("redis-benchmark", "-p", node.port, "--csv", "-c", 256, "-r", 100_000, "-t", test, "-P", pipeline, "-n", count)
+    return float(report.splitlines()[-1].split('","')[1]), (cpu_seconds(process) - before) * 1e6 / count
+
+
+def spread() -> None:
+    with contextlib.ExitStack() as stack:
+        nodes = [Node(stack, shards=shards) for shards in (1, 8)]
+        for node in nodes:
+            benchmark(node, "set", 64, 300_000)
+            node.hold_shards(0.08, 12_500)
+        for test, pipeline in (("set", 1), ("get", 1), ("set", 16), ("get", 16)):
+            rates = [benchmark(node, test, pipeline, 30_000 + 5000 * pipeline)[0] for node in nodes]
+            rounds = [[benchmark(node, test, pipeline, 3 * rate) for node, rate in zip(nodes, rates)] for _ in range(ROUNDS)]
+            (one, one_cpu), (eight, cpu) = ([statistics.median(figure) for figure in zip(*side)] for side in zip(*rounds))
+            print(f"| {test.upper()}, pipeline {pipeline} | {one:,.0f} | {eight:,.0f} | {eight / one:.1f} | {one_cpu:.1f} µs, {cpu:.1f} µs |", flush=True)
+
+
 def cores(keeps_tag: bool) -> None:
     with contextlib.ExitStack() as stack:
         fixed, default = Node(stack, "--groups", "1"), Node(stack)
@@ -134,7 +160,7 @@ def cores(keeps_tag: bool) -> None:
         (one, _), (many, share) = ([statistics.median(figure) for figure in zip(*side)] for side in zip(*rounds))
         tags = "each connection keeps its hash tag" if keeps_tag else "each pipeline draws a hash tag"
         groups = len(default.layout()["groups"])
-        print(f"{tags}: {one:,.0f} SETs a second with one group, {many:,.0f} with {groups}: {many / one:.2f} times", end="; ")
+        print(f"{tags}: {one:,.0f} scripts a second with one group, {many:,.0f} with {groups}: {many / one:.2f} times", end="; ")
         print(f"the busier shard has {share:.2f} of the CPU", flush=True)
 
 
@@ -215,9 +241,11 @@ def jobs() -> None:
 def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    parts = sys.argv[2:] or ["cores", "move", "quiet", "jobs"]
-    if {"cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
+    parts = sys.argv[2:] or ["spread", "cores", "move", "quiet", "jobs"]
+    if {"spread", "cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
         sys.exit(f"{CONTROLLER} cannot be written, so the shards cannot be held to a share of a core")
+    if "spread" in parts:
+        spread()
     if "cores" in parts:
         for keeps_tag in (True, False):
             cores(keeps_tag)
