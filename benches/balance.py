@@ -3,7 +3,7 @@
 
     benches/balance.py RINGRAFT [spread] [cores] [move] [quiet] [jobs]
 
-`spread` and `cores` need root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
+`spread`, `cores` and `jobs` need root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
 """
 
 import binascii

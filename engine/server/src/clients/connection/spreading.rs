@@ -27,6 +27,8 @@ const CONNECTIONS_MIN: usize = 2;
 const FEW_REVIEWS: u32 = 3;
 const LIGHT_REVIEWS: u32 = 10;
 const IDLE_REVIEWS: u32 = 100;
+/// After helpers have lacked cores, no new one is taken for this many reviews. Their cores look free as soon as they leave.
+const RESTING_REVIEWS: u32 = 20;
 
 /// What one shard does.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,6 +66,15 @@ pub(crate) struct Spreading {
     /// The reviews in a row that would have done with fewer shards, and those without a busy connection.
     light_reviews: u32,
     idle_reviews: u32,
+    /// The reviews until further shards may serve again.
+    resting_reviews: u32,
+}
+
+/// Why too many shards serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Excess {
+    LightLoad,
+    NoCores,
 }
 
 fn serving(hosts: &[u16], helpers: &[u16]) -> Vec<u16> {
@@ -78,7 +89,11 @@ fn sum(loads: &[ShardLoad], shards: &[u16], part: fn(CoreLoad) -> u16) -> usize 
 /// The load of some shards together. A shard that has spent its quota may sleep instead of waiting, so its CPU time counts as much
 /// as that of the busiest shard.
 fn load_of(loads: &[ShardLoad], shards: &[u16]) -> usize {
-    let busiest = loads.iter().map(|load| load.core).max_by_key(|core| core.busy).unwrap_or_default();
+    let cores = || loads.iter().map(|load| load.core);
+    // A shard that has hardly run is starved, and is no measure for the others.
+    let used_max = cores().map(|core| core.used).max().unwrap_or(0);
+    let busiest =
+        cores().filter(|core| core.used >= used_max / 2).max_by_key(|core| core.busy).unwrap_or_default();
     let by_cpu =
         sum(loads, shards, |core| core.used) * usize::from(busiest.busy) / usize::from(busiest.used.max(1));
     by_cpu.min(usize::from(busiest.busy) * shards.len()).max(sum(loads, shards, |core| core.busy))
@@ -112,6 +127,7 @@ impl Spreading {
     }
 
     fn choose(&mut self, hosts: &[u16], loads: &[ShardLoad]) {
+        self.resting_reviews = self.resting_reviews.saturating_sub(1);
         let connections: usize = loads.iter().map(|load| load.connections).sum();
         if connections == 0 {
             self.idle_reviews = self.idle_reviews.saturating_add(1);
@@ -123,10 +139,15 @@ impl Spreading {
             self.helpers.take_if(|_| self.light_reviews >= FEW_REVIEWS);
             return;
         }
-        match self.reviews_until_fewer(hosts, loads) {
+        match self.excess(hosts, loads) {
+            None if self.resting_reviews > 0 => {}
             None => self.grow(hosts, loads, connections),
-            Some(reviews) if self.light_reviews < reviews => return,
-            Some(_) => self.helpers = self.fewer(hosts).map(<[u16]>::to_vec),
+            Some(Excess::NoCores) if self.light_reviews < FEW_REVIEWS => return,
+            Some(Excess::LightLoad) if self.light_reviews < LIGHT_REVIEWS => return,
+            Some(excess) => {
+                self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
+                self.resting_reviews = if excess == Excess::NoCores { RESTING_REVIEWS } else { 0 };
+            }
         }
         self.light_reviews = 0;
     }
@@ -138,8 +159,8 @@ impl Spreading {
         Some(&helpers[..helpers.len() / 2])
     }
 
-    /// After how many reviews like this one fewer shards serve. `None`: the load needs the present ones.
-    fn reviews_until_fewer(&self, hosts: &[u16], loads: &[ShardLoad]) -> Option<u32> {
+    /// Why fewer shards should serve. `None`: the load needs the present ones.
+    fn excess(&self, hosts: &[u16], loads: &[ShardLoad]) -> Option<Excess> {
         let helpers = self.helpers.as_ref()?;
         let next = self.fewer(hosts).map_or(vec![hosts[0]], |fewer| serving(hosts, fewer));
         let sharing = if hosts.contains(&next[0]) { [hosts, helpers].concat() } else { helpers.clone() };
@@ -147,12 +168,10 @@ impl Spreading {
         let lack_cores = sum(loads, helpers, |core| core.room) < room_needed(loads, &sharing) * helpers.len()
             && 100 * busy > (100 + WAITING_PERCENT_MIN) * used
             && used < usize::from(CoreLoad::WHOLE) * next.len() + GAIN_MIN;
-        if lack_cores {
-            Some(FEW_REVIEWS)
-        } else {
-            let burdens_hosts = hosts.contains(&next[0]) && load_of(loads, hosts) >= LIGHT_MAX * hosts.len();
-            (load_of(loads, &sharing) < LIGHT_MAX * next.len() && !burdens_hosts).then_some(LIGHT_REVIEWS)
-        }
+        let of_hosts_then = load_of(loads, hosts) / hosts.len() + load_of(loads, helpers) / next.len();
+        let is_light = load_of(loads, &sharing) < LIGHT_MAX * next.len()
+            && (!hosts.contains(&next[0]) || of_hosts_then < LIGHT_MAX);
+        if lack_cores { Some(Excess::NoCores) } else { is_light.then_some(Excess::LightLoad) }
     }
 
     /// Takes on further shards if the serving ones are busy.
@@ -304,6 +323,8 @@ mod tests {
             "shards with cores of their own stay"
         );
         assert_eq!(reviews([[680, 360, 790], [250, 250, 790]], FEW_REVIEWS), Some(Directive::GoHome));
+        let tempting = [[920, 860, 900], [0, 0, 900]];
+        assert_eq!([RESTING_REVIEWS - 1, 1].map(|count| reviews(tempting, count).is_some()), [false, true]);
     }
 
     /// The serving shards of a node with eight, after some reviews that find the same `busy` and `used` times.
@@ -323,7 +344,10 @@ mod tests {
     #[test]
     fn a_busy_host_is_relieved_of_its_connections_and_stays_so() {
         assert_eq!(
-            [serving_after(1, 1, [950, 950], [300, 300]), serving_after(30, 3, [750, 750], [50, 50])],
+            [
+                serving_after(1, 1, [950, 950], [300, 300]),
+                serving_after(LIGHT_REVIEWS, 3, [450, 450], [170, 170])
+            ],
             [3, 3]
         );
     }
@@ -334,5 +358,10 @@ mod tests {
             [serving_after(1, 3, [850, 80], [500, 80]), serving_after(30, 7, [880, 80], [130, 50])],
             [7, 7]
         );
+    }
+
+    #[test]
+    fn a_starved_host_makes_no_helper_look_busy() {
+        assert_eq!(serving_after(1, 3, [900, 20], [100, 100]), 3);
     }
 }
