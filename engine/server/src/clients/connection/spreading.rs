@@ -196,7 +196,7 @@ impl Spreading {
         helpers.extend(
             free.iter().take((count * factor).min(connections / CONNECTIONS_MIN).saturating_sub(count)),
         );
-        if usize::from(busiest.busy) >= BUSY_MIN && hosts.len() + helpers.len() > 1 {
+        if (factor > 1 || usize::from(busiest.busy) >= BUSY_MIN) && hosts.len() + helpers.len() > 1 {
             self.helpers = Some(helpers);
         }
     }
