@@ -205,7 +205,7 @@ impl Parts {
             groups.tick(turn.now, log);
             for replica in groups.numbers() {
                 groups.follow_core(log, replica);
-                let group = groups[replica].group;
+                let group = groups[replica].group();
                 Intake { turn, log, peers, groups }.retry_held(group);
                 groups.persist(log, replica);
             }

@@ -301,7 +301,7 @@ impl Host<'_> {
     /// If this shard leads `group`, tells `node` of its newest commit in this turn, and not with the next append or beat.
     pub fn tell_commit(&mut self, group: GroupId, node: NodeId) {
         let Some(number) = self.groups.number_of(group) else { return };
-        let raft = &mut self.groups[number].raft;
+        let raft = self.groups[number].raft_mut();
         raft.tell_commit(|follower| follower == node);
         self.peers.queue_messages(number, group, raft);
     }

@@ -661,7 +661,7 @@ impl<D: Disk> Shard<D> {
             place += 1;
             self.groups.follow_core(&mut self.log, replica);
             self.route_outputs();
-            let group = self.groups[replica].group;
+            let group = self.groups[replica].group();
             self.intake().retry_held(group);
             self.groups.persist(&mut self.log, replica);
         }
@@ -841,7 +841,7 @@ impl<D: Disk> Shard<D> {
     fn is_transferring(&mut self, stop: PlannedStop) -> bool {
         // Other nodes that stop may have transferred leaderships to this one meanwhile.
         let has_targets = self.placer().transfer_all("this node stops", false);
-        let leads = self.groups.iter().any(|replica| replica.raft.is_leader());
+        let leads = self.groups.iter().any(|replica| replica.raft().is_leader());
         leads && (has_targets || stop.waits_for_unfit(self.turn.now))
     }
 
@@ -976,7 +976,7 @@ impl<D: Disk> Shard<D> {
     }
 
     pub(crate) fn snapshots(&self) -> Vec<inspection::SnapshotLook> {
-        self.groups.iter().map(|replica| self.store.checkpoint_files(replica.group)).collect()
+        self.groups.iter().map(|replica| self.store.checkpoint_files(replica.group())).collect()
     }
 
     pub(crate) fn is_damaged(&self) -> bool {

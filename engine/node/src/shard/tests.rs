@@ -125,7 +125,7 @@ impl Alone {
     }
 
     fn leads(&self) -> bool {
-        self.shard.groups[0].raft.is_leader()
+        self.shard.groups[0].raft().is_leader()
     }
 
     fn is_healthy(&self) -> bool {
@@ -169,7 +169,7 @@ fn ten_thousand_groups_at_rest_leave_a_shard_one_timer() {
     alone.pass(Duration::from_secs(6));
     let shard = &alone.shard;
     assert_eq!(shard.groups.iter().count(), 10_001, "and the directory");
-    assert!(shard.groups.iter().all(|replica| replica.raft.is_leader() && replica.raft.is_quiesced()));
+    assert!(shard.groups.iter().all(|replica| replica.raft().is_leader() && replica.raft().is_quiesced()));
     assert_eq!(shard.groups.deadline(), Time::NEVER, "no group has a deadline");
     assert_eq!(shard.deadline(), shard.next_heartbeat);
     for _ in 0..30 {
@@ -180,7 +180,7 @@ fn ten_thousand_groups_at_rest_leave_a_shard_one_timer() {
     let one = alone.increment();
     alone.pass(STEP * 2);
     assert!(one.wait().is_some_and(|(outcome, _)| outcome == Outcome::Done), "and wakes for a request");
-    let awake = alone.shard.groups.iter().filter(|replica| !replica.raft.is_quiesced()).count();
+    let awake = alone.shard.groups.iter().filter(|replica| !replica.raft().is_quiesced()).count();
     assert_eq!(awake, 1);
 }
 
@@ -188,8 +188,8 @@ fn ten_thousand_groups_at_rest_leave_a_shard_one_timer() {
 fn what_is_to_be_saved_while_a_save_is_under_way_is_saved_after_it() {
     let mut alone = Alone::start(1);
     let number = alone.shard.groups.number_of(GroupId(1)).expect("its only group");
-    let saved = |alone: &Alone| alone.shard.groups[number].raft.compacted().index;
-    let applied = |alone: &Alone| alone.shard.groups[number].raft.applied_index();
+    let saved = |alone: &Alone| alone.shard.groups[number].raft().compacted().index;
+    let applied = |alone: &Alone| alone.shard.groups[number].raft().applied_index();
     let one = alone.increment();
     alone.pass(STEP * 2);
     assert!(one.wait().is_some_and(|(outcome, _)| outcome == Outcome::Done));
@@ -229,7 +229,7 @@ fn after_a_save_by_hand_the_next_is_due_a_whole_stretch_of_log_later() {
             );
         }
         alone.pass(Duration::from_secs(2));
-        let raft = &alone.shard.groups[number].raft;
+        let raft = alone.shard.groups[number].raft();
         raft.applied_index().0 - raft.compacted().index.0
     };
     // With what is written around each, 40 to 50 make a round.
@@ -242,12 +242,12 @@ fn after_a_save_by_hand_the_next_is_due_a_whole_stretch_of_log_later() {
 fn requests_of_other_threads_wait_for_admission_as_clients_do() {
     let mut alone = Alone::start(1);
     let number = alone.shard.groups.number_of(GroupId(1)).expect("its only group");
-    let last = alone.shard.groups[number].raft.last();
+    let last = alone.shard.groups[number].raft().last();
     // The last turn seems to take a millisecond, and clients have an eighth of the time.
     alone.shard.turn.pacer.set_shares(8);
     alone.now = alone.now + Duration::from_millis(1);
     let written = alone.increment();
-    assert_eq!(alone.shard.groups[number].raft.last(), last);
+    assert_eq!(alone.shard.groups[number].raft().last(), last);
     assert!(alone.shard.deadline() <= alone.now + Duration::from_millis(7));
     alone.pass(STEP * 3);
     assert!(written.wait().is_some_and(|(outcome, _)| outcome == Outcome::Done));

@@ -361,20 +361,20 @@ impl<D: Disk> Node<D> {
     /// The core of a replica. `None`: the node does not hold the group.
     pub fn raft(&self, shard: u16, group: GroupId) -> Option<&Raft> {
         let running = self.running(shard)?;
-        running.groups.number_of(group).map(|number| &running.groups[number].raft)
+        running.groups.number_of(group).map(|number| running.groups[number].raft())
     }
 
     /// Whether a replica's machine is in a paused task.
     pub fn is_busy(&self, shard: u16, group: GroupId) -> bool {
         let running = self.running(shard);
-        running.is_some_and(|running| running.groups.iter().any(|one| one.group == group && one.is_busy()))
+        running.is_some_and(|running| running.groups.iter().any(|one| one.group() == group && one.is_busy()))
     }
 
     /// The user's machine of a replica. `None`: it has stopped, or is busy.
     pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn App> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };
         let number = running.groups.number_of(group)?;
-        running.groups[number].machine.user()
+        running.groups[number].machine_mut().user()
     }
 
     /// Whether a shard has looked at all blocks of its snapshot files since it started.

@@ -61,8 +61,8 @@ impl Comparison {
             turn.directory.groups.publish_stop(group, Some(reason.clone()));
         }
         for number in groups.numbers() {
-            if groups[number].group != GroupId(0) && !groups[number].has_stopped() {
-                groups[number].machine.set_stopped(None, reason);
+            if groups[number].group() != GroupId(0) && !groups[number].has_stopped() {
+                groups[number].machine_mut().set_stopped(None, reason);
                 groups.mark_dirty(number);
             }
         }

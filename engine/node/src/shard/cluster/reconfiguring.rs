@@ -30,23 +30,24 @@ pub(super) fn reconfigure<D: Disk>(
     members: &Members,
 ) -> bool {
     let replica = &mut groups[number];
-    if !replica.raft.is_leader() {
+    if !replica.raft().is_leader() {
         return false;
     }
-    let (group, replaced, config) = (replica.group, replaced_disks(replica, members), replica.raft.config());
-    let (holders, is_committed) = (members.holders(group), replica.raft.is_config_committed());
+    let (group, replaced, config) =
+        (replica.group(), replaced_disks(replica, members), replica.raft().config());
+    let (holders, is_committed) = (members.holders(group), replica.raft().is_config_committed());
     if holders.is_none() && replaced.is_empty() && is_as_wanted(&config, &members.nodes) && is_committed {
         return false;
     }
     if !log.takes_entries() || holders.is_some() && !is_committed {
         return true;
     }
-    let status = replica.raft.status();
+    let status = replica.raft().status();
     let follower = |of: &FollowerStatus| {
         let mut follower =
             Follower::new(of, status.committed, peers.reaches(of.node, group), replaced.contains(&of.node));
         // A node keeps its replica only by the entries behind the last report.
-        follower.is_caught_up &= holders.is_none() || of.matched >= replica.raft.config_index();
+        follower.is_caught_up &= holders.is_none() || of.matched >= replica.raft().config_index();
         follower
     };
     let followers: Vec<Follower> = status.followers.iter().map(follower).collect();
@@ -89,7 +90,7 @@ fn change<D: Disk>(
     if changes.is_empty() {
         return;
     }
-    let Replica { group, raft, .. } = &mut groups[number];
+    let (group, raft) = (groups[number].group(), groups[number].raft_mut());
     match raft.change(turn.now, changes) {
         Ok(id) => tracing::info!(%group, %id, ?changes, "brings its members up to date"),
         Err(ChangeError::Unchanged | ChangeError::Invalid(_)) => {
@@ -104,7 +105,7 @@ fn change<D: Disk>(
 /// Tells group 0 of a configuration that needs no change. False: the table has it.
 fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) -> bool {
     let (replica, now) = (&mut intake.groups[number], intake.turn.now);
-    let (group, raft, voters) = (replica.group, &replica.raft, replica.raft.config().voters);
+    let (group, raft, voters) = (replica.group(), replica.raft(), replica.raft().config().voters);
     // A learner that has come and gone since the last report keeps its replica until the next.
     let has_changed =
         group != GroupId(0) && holders.as_of != EntryId::ZERO && raft.config_index() > holders.as_of.index;
@@ -123,7 +124,7 @@ fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) 
 /// The followers whose disks were replaced since this leader met them. They leave and join again, because the
 /// new disk lacks the entries that the old one acknowledged.
 fn replaced_disks(replica: &mut Replica, members: &Members) -> Vec<NodeId> {
-    let config = replica.raft.config();
+    let config = replica.raft().config();
     let disks = replica.as_leader().disks();
     disks.retain(|(node, _)| config.contains(*node));
     let mut replaced = Vec::new();
@@ -165,15 +166,15 @@ pub(super) fn is_group_0_done(turn: &Turn, groups: &Groups, members: &Members, n
 pub(super) fn transfer_if_leaving(turn: &Turn, peers: &Peers, groups: &mut Groups, members: &Members) {
     let stays = |node: NodeId| members.node(node).is_some_and(|node| node.state == MemberState::Active);
     let Some(number) = groups.number_of(GroupId(0)).filter(|_| !stays(turn.node())) else { return };
-    if !groups[number].raft.is_leader() {
+    if !groups[number].raft().is_leader() {
         return;
     }
-    let status = groups[number].raft.status();
+    let status = groups[number].raft().status();
     let is_up = |node| peers.reaches(node, GroupId(0));
     let able = status.followers.iter().filter(|of| !of.learner && stays(of.node) && is_up(of.node));
     if let Some(best) = able.max_by_key(|follower| follower.matched) {
         tracing::info!(to = %best.node, "hands the node directory over, as this node is leaving");
-        let _not_now = groups[number].raft.transfer(turn.now, best.node);
+        let _not_now = groups[number].raft_mut().transfer(turn.now, best.node);
         groups.mark_dirty(number);
     }
 }

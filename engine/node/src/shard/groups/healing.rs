@@ -41,7 +41,7 @@ impl Groups {
                 if is_to_apply {
                     replica.end_loading([]);
                 }
-                tracing::warn!(group = %replica.group, ?purpose, %error, "cannot read entries back");
+                tracing::warn!(group = %replica.group(), ?purpose, %error, "cannot read entries back");
             }
         }
     }
@@ -56,8 +56,8 @@ impl Groups {
         runtime::mutant!("heal.damage_ignored" => return);
         let Some(number) = self.number_of(group) else { return };
         let replica = &mut self.replicas[number];
-        log.damaged(replica.group, index);
-        let raft = &mut replica.raft;
+        log.damaged(replica.group(), index);
+        let raft = replica.raft_mut();
         if index <= raft.compacted().index || index > raft.last() || raft.standing() == Standing::Faulted {
             return; // the entry is not needed
         }

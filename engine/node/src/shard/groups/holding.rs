@@ -33,10 +33,12 @@ impl Groups {
         let replica = &mut self.replicas[number];
         let holding = if holders.keeps(me) { Holding::Lasting } else { Holding::Transient };
         // A replica that recovers from a rollback first makes its standing durable.
-        let is_settled =
-            || replica.raft.standing() != Standing::Recovering || !replica.is_dirty && !replica.has_writes();
-        if !holders.has(me) && replica.raft.term() == Term(0) && is_settled() {
-            let untouched = HardState { standing: replica.raft.standing(), ..HardState::default() };
+        let is_settled = || {
+            replica.raft().standing() != Standing::Recovering
+                || !self.dirty.has(number) && !replica.has_writes()
+        };
+        if !holders.has(me) && replica.raft().term() == Term(0) && is_settled() {
+            let untouched = HardState { standing: replica.raft().standing(), ..HardState::default() };
             self.retire(turn, number);
             self.set_absent(turn, group, untouched);
         } else if replica.set_holding(holding, holders.order.and_then(|order| order.to)) {
@@ -100,7 +102,7 @@ impl Groups {
         number: usize,
         holders: &Holders,
     ) {
-        let raft = &mut self.replicas[number].raft;
+        let raft = self.replicas[number].raft_mut();
         // A longer log is that of a member of a later configuration.
         let is_named =
             holders.has(turn.node()) || EntryId::new(raft.last_term(), raft.last()) > holders.as_of;
@@ -119,14 +121,14 @@ impl Groups {
             return;
         }
         runtime::mark!("placing.dropped");
-        tracing::info!(group = %old.group, "has moved to other nodes");
+        tracing::info!(group = %old.group(), "has moved to other nodes");
         router.lose_track(&mut turn.answers);
         router.set_gate(Gate::Open);
-        let group = old.group;
+        let group = old.group();
         let standing =
-            if old.raft.standing() == Standing::Faulted { Standing::Faulted } else { Standing::Recovering };
+            if old.raft().standing() == Standing::Faulted { Standing::Faulted } else { Standing::Recovering };
         let mut hard_state =
-            HardState { term: old.raft.term(), vote: old.raft.vote(), commit: Index::ZERO, standing };
+            HardState { term: old.raft().term(), vote: old.raft().vote(), commit: Index::ZERO, standing };
         runtime::mutant!("placing.vote_forgotten" => hard_state = HardState::default());
         runtime::mutant!("placing.returning_votes" => hard_state.standing = HardState::default().standing);
         self.retire(turn, number);
@@ -138,19 +140,21 @@ impl Groups {
     pub(super) fn follow_guests(&mut self, turn: &Turn, peers: &mut Peers, number: usize) -> bool {
         let replica = &mut self.replicas[number];
         replica.serve_guests(turn.now, peers, false);
-        let (group, leads) = (replica.group, replica.raft.is_leader());
+        let (group, leads) = (replica.group(), replica.raft().is_leader());
         let router = &mut self.hosted[group].router;
         let was_guest = router.guest().is_some();
         // A leader is announced once it can serve, and can answer inquiries.
-        if leads && replica.applied().term == replica.raft.term() && replica.as_leader().announce() {
+        if leads && replica.applied().term == replica.raft().term() && replica.as_leader().announce() {
             self.posting.due.push(number);
         }
         match (was_guest, replica.holding().stays() || leads) {
             _ if replica.is_busy() => {}
-            (false, false) => router.become_guest(turn, group, replica.raft.leader(), replica.bulletin(turn)),
+            (false, false) => {
+                router.become_guest(turn, group, replica.raft().leader(), replica.bulletin(turn))
+            }
             (true, true) => {
-                let fed =
-                    router.end_as_guest(turn, replica.raft.applied_index(), |poll| replica.own_portion(poll));
+                let fed = router
+                    .end_as_guest(turn, replica.raft().applied_index(), |poll| replica.own_portion(poll));
                 self.outputs.extend(fed.map(|fed| Output::Fed(group, fed)));
             }
             _ => {}
@@ -180,8 +184,11 @@ impl Groups {
         let leaders = due
             .into_iter()
             .map(|number| &self.replicas[number])
-            .filter(|replica| replica.holding().is_placed() && replica.raft.is_leader());
-        peers.post(turn.now, &Vec::from_iter(leaders.map(|replica| (replica.group, replica.bulletin(turn)))));
+            .filter(|replica| replica.holding().is_placed() && replica.raft().is_leader());
+        peers.post(
+            turn.now,
+            &Vec::from_iter(leaders.map(|replica| (replica.group(), replica.bulletin(turn)))),
+        );
     }
 
     /// Repeats the bulletins and the polls that a link may have lost.

@@ -19,7 +19,7 @@ impl Groups {
         for (number, replica) in self.replicas.iter().enumerate() {
             let is_live = !replica.holding().is_retired();
             assert_eq!(
-                self.number_of(replica.group) == Some(number),
+                self.number_of(replica.group()) == Some(number),
                 is_live,
                 "a group has one live replica"
             );
@@ -29,10 +29,10 @@ impl Groups {
                 assert!(!replica.has_waiting(), "a retired replica has no request");
                 continue;
             }
-            assert!(self.hosts(replica.group), "a replica is on the shard of its group");
-            assert_eq!(replica.is_dirty, self.dirty.contains(&number));
-            assert_eq!(replica.is_listed_waiting, self.waiting.contains(&number));
-            replica.check();
+            assert!(self.hosts(replica.group()), "a replica is on the shard of its group");
+            assert_eq!(self.dirty.has(number), self.dirty.contains(&number));
+            assert_eq!(self.waiting.has(number), self.waiting.contains(&number));
+            replica.check(self.dirty.has(number));
         }
         for (id, group) in self.hosted.iter() {
             group.router.check(id, own);

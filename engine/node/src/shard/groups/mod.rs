@@ -29,6 +29,7 @@ pub(crate) mod starting;
 mod tests;
 mod timers;
 mod transferring;
+mod worklist;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -39,6 +40,7 @@ use raft::{Event, GroupId, Message, NodeId, Time};
 use raftlog::{BatchSeq, Log, RecoveredGroup};
 use runtime::{Buffer, Disk};
 
+use self::worklist::Worklist;
 use super::log::ShardLog;
 use super::log::UnderWay;
 use super::peers::{Configs, Peers};
@@ -125,11 +127,11 @@ pub(crate) struct Groups {
     has_retiring: bool,
 
     /// Replicas with work in this turn.
-    dirty: Vec<usize>,
+    dirty: Worklist,
     /// Replicas with records in a batch that is not durable, in the order of the batches.
     writing: VecDeque<(BatchSeq, usize)>,
     /// Replicas with open requests.
-    waiting: Vec<usize>,
+    waiting: Worklist,
     /// Replicas with more expired or evicted keys than one entry removes.
     overdue: Vec<usize>,
     /// Replicas that answered reads by lease in this turn.
@@ -200,9 +202,9 @@ impl Groups {
             has_retiring: false,
             unstarted: Router::default(),
             replicas: Vec::new(),
-            dirty: Vec::new(),
+            dirty: Worklist::default(),
             writing: VecDeque::new(),
-            waiting: Vec::new(),
+            waiting: Worklist::default(),
             overdue: Vec::new(),
             leased: Vec::new(),
             busy: VecDeque::new(),
@@ -256,7 +258,7 @@ impl Groups {
     pub(super) fn with_router(&mut self, number: usize) -> (&mut Replica, &mut Router) {
         let replica = &mut self.replicas[number];
         runtime::assert_in_tests!(!replica.holding().is_retired(), "a retired replica has no router");
-        let router = &mut self.hosted[replica.group].router;
+        let router = &mut self.hosted[replica.group()].router;
         (replica, router)
     }
 
@@ -290,18 +292,18 @@ impl Groups {
     }
 
     pub(super) fn leads(&self, group: GroupId) -> bool {
-        self.number_of(group).is_some_and(|number| self.replicas[number].raft.is_leader())
+        self.number_of(group).is_some_and(|number| self.replicas[number].raft().is_leader())
     }
 
     /// The state of group 0, on shard 0.
     pub(super) fn members(&self) -> Option<&Members> {
-        self.replicas[self.number_of(GroupId(0))?].machine.members()
+        self.replicas[self.number_of(GroupId(0))?].machine().members()
     }
 
     /// Has the leader of group 0 tell the other nodes of a new table at once. Their requests for a changed range wait for it.
     pub(super) fn tell_commit_of_table(&mut self) {
         if let Some(number) = self.number_of(GroupId(0)) {
-            self.replicas[number].raft.tell_commit(|_| true);
+            self.replicas[number].raft_mut().tell_commit(|_| true);
             self.mark_dirty(number);
         }
     }
@@ -313,8 +315,7 @@ impl Groups {
 
     /// Has this turn, or else the next, visit a replica.
     pub(super) fn mark_dirty(&mut self, number: usize) {
-        let replica = &mut self.replicas[number];
-        if !std::mem::replace(&mut replica.is_dirty, true) && !replica.holding().is_retired() {
+        if !self.dirty.has(number) && !self.replicas[number].holding().is_retired() {
             self.dirty.push(number);
         }
     }
@@ -374,17 +375,17 @@ impl Groups {
             replica.step(now, log, from, message, entries, &configs);
         } else {
             // The leader sends again. The link is still read, because votes may follow the entries.
-            replica.raft.refuse(now, from, message);
+            replica.raft_mut().refuse(now, from, message);
         }
-        if is_sender_lost && replica.raft.is_quiesced() {
-            replica.raft.peer_lost(now, from);
+        if is_sender_lost && replica.raft().is_quiesced() {
+            replica.raft_mut().peer_lost(now, from);
         }
         self.follow_core(log, number);
     }
 
     /// Acts on a core's events. It comes before any other append, so that a new leader's empty entry stands first.
     pub(super) fn follow_core<D: Disk>(&mut self, log: &mut Log<D>, number: usize) {
-        while let Some(event) = self.replicas[number].raft.take_event() {
+        while let Some(event) = self.replicas[number].raft_mut().take_event() {
             self.follow_event(log, number, event);
         }
     }
@@ -394,46 +395,47 @@ impl Groups {
         match event {
             _ if replica.holding().is_retired() => {}
             Event::BecameLeader { term, noop } => {
-                tracing::info!(group = %replica.group, %term, "leads");
+                tracing::info!(group = %replica.group(), %term, "leads");
                 replica.append_noop(log, noop);
                 self.preferences.add(number);
                 self.has_new_config = true;
             }
             Event::SteppedDown { term } => {
-                tracing::info!(group = %replica.group, %term, "stepped down");
-                replica.stepped_down(&mut self.hosted[replica.group].router, log);
+                tracing::info!(group = %replica.group(), %term, "stepped down");
+                replica.stepped_down(&mut self.hosted[replica.group()].router, log);
             }
             Event::LeaderChanged { .. } => {}
             Event::ConfigAppended { id, config } => {
-                tracing::info!(group = %replica.group, %id, ?config, "changes its configuration");
+                tracing::info!(group = %replica.group(), %id, ?config, "changes its configuration");
                 replica.append_config(log, id, &config);
             }
             Event::ConfigCommitted { index, config } => {
-                tracing::debug!(group = %replica.group, %index, ?config, "has a new configuration");
-                let is_removed = replica.raft.is_leader() && !config.voters.contains(&replica.raft.node());
+                tracing::debug!(group = %replica.group(), %index, ?config, "has a new configuration");
+                let is_removed =
+                    replica.raft().is_leader() && !config.voters.contains(&replica.raft().node());
                 self.resigning.extend(is_removed.then_some(number));
                 self.has_new_config = true;
                 self.posting.due.extend(replica.holding().is_placed().then_some(number));
             }
-            Event::Recovered => tracing::info!(group = %replica.group, "has healed from its peers"),
+            Event::Recovered => tracing::info!(group = %replica.group(), "has healed from its peers"),
             Event::NeedsSnapshot { to } => {
                 self.outputs.push_back(Output::NeedsSnapshot { replica: number, to })
             }
             Event::SnapshotOffered { from, id } => {
-                tracing::debug!(group = %replica.group, %from, %id, "too far behind for the log: a snapshot is on its way");
+                tracing::debug!(group = %replica.group(), %from, %id, "too far behind for the log: a snapshot is on its way");
             }
             Event::FollowerLost { follower, acknowledged } => {
-                tracing::warn!(group = %replica.group, %follower, %acknowledged, "a follower lacks entries that it has acknowledged, and gets them again: its disk has lost writes, or is an older copy");
+                tracing::warn!(group = %replica.group(), %follower, %acknowledged, "a follower lacks entries that it has acknowledged, and gets them again: its disk has lost writes, or is an older copy");
             }
             Event::Protocol { from, problem } => {
-                tracing::warn!(group = %replica.group, %from, ?problem, "dropped a message that makes no sense");
+                tracing::warn!(group = %replica.group(), %from, ?problem, "dropped a message that makes no sense");
             }
             Event::Faulted { fault } => {
-                tracing::error!(group = %replica.group, ?fault, "contradictory history: this replica stops taking part");
+                tracing::error!(group = %replica.group(), ?fault, "contradictory history: this replica stops taking part");
                 // It may have led a group at rest, whose followers rely on this shard's heartbeats.
                 self.faults += 1;
             }
-            other => tracing::warn!(group = %replica.group, ?other, "an event of a newer core"),
+            other => tracing::warn!(group = %replica.group(), ?other, "an event of a newer core"),
         }
     }
 
@@ -456,11 +458,10 @@ impl Groups {
         if replica.collect_write(log) {
             self.writing.push_back((log.building(), number));
         }
-        self.timers.schedule(number, replica.raft.deadline());
-        if !replica.is_listed_waiting
-            && (replica.has_waiting() || self.hosted[replica.group].router.has_waiting())
+        self.timers.schedule(number, replica.raft().deadline());
+        if !self.waiting.has(number)
+            && (replica.has_waiting() || self.hosted[replica.group()].router.has_waiting())
         {
-            replica.is_listed_waiting = true;
             self.waiting.push(number);
         }
     }
@@ -471,16 +472,18 @@ impl Groups {
         let (_, number) = writers.next()?;
         let replica = &self.replicas[*number];
         // No entry follows while a request waits for the whole log to be applied.
-        if !replica.raft.is_leader() || replica.is_log_awaited() || writers.any(|(_, other)| other != number)
+        if !replica.raft().is_leader()
+            || replica.is_log_awaited()
+            || writers.any(|(_, other)| other != number)
         {
             return None;
         }
-        let issued = log.visible(replica.group);
-        (replica.raft.last() > issued).then(|| UnderWay {
-            gathered: replica.raft.last().0 - issued.0,
-            issued: issued.0.saturating_sub(replica.raft.committed().0),
+        let issued = log.visible(replica.group());
+        (replica.raft().last() > issued).then(|| UnderWay {
+            gathered: replica.raft().last().0 - issued.0,
+            issued: issued.0.saturating_sub(replica.raft().committed().0),
             gathered_connections: replica.connections_behind(issued),
-            connections: replica.connections_behind(replica.raft.applied_index()),
+            connections: replica.connections_behind(replica.raft().applied_index()),
         })
     }
 
@@ -490,7 +493,7 @@ impl Groups {
             if self.replicas[number].holding().is_retired() {
                 continue;
             }
-            let raft = &mut self.replicas[number].raft;
+            let raft = self.replicas[number].raft_mut();
             if raft.deadline() <= now {
                 raft.tick(now);
                 self.follow_core(log, number);
@@ -510,18 +513,18 @@ impl Groups {
         if self.has_retiring {
             self.retire_groups(turn);
         }
-        for number in std::mem::take(&mut self.waiting) {
+        for number in self.waiting.take() {
+            self.waiting.release(number);
             let (replica, router) = self.with_router(number);
             if turn.now >= router.earliest_timeout() {
                 replica.expire(turn.now, &mut turn.answers);
                 let (has_no_room, is_busy) = (
-                    replica.raft.is_leader() && is_log_full,
+                    replica.raft().is_leader() && is_log_full,
                     router.cause() == Cause::NoRoom || replica.is_locked(),
                 );
                 router.expire(turn.now, &mut turn.answers, |head| head.refusal(has_no_room, is_busy));
             }
-            replica.is_listed_waiting = replica.has_waiting() || router.has_waiting();
-            if replica.is_listed_waiting {
+            if replica.has_waiting() || router.has_waiting() {
                 self.waiting.push(number);
             }
             self.mark_dirty(number);
@@ -619,8 +622,8 @@ impl Groups {
     pub(super) fn for_link(&mut self, peers: &Peers, link: usize, tell: impl Fn(&mut raft::Raft)) {
         self.dirty_absent.extend(self.absent.iter().filter(|group| peers.carries(link, **group)));
         for number in self.numbers() {
-            if peers.carries(link, self.replicas[number].group) {
-                tell(&mut self.replicas[number].raft);
+            if peers.carries(link, self.replicas[number].group()) {
+                tell(self.replicas[number].raft_mut());
                 self.mark_dirty(number);
             }
         }

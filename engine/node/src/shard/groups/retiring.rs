@@ -51,15 +51,15 @@ impl Groups {
     /// Whether a retired replica of a group is not destroyed yet. Its end takes the group's log and files with it.
     pub(super) fn has_retired(&self, group: GroupId) -> bool {
         runtime::mutant!("placing.predecessor_ignored" => return false);
-        self.retired.iter().any(|(_, old)| self.replicas[*old].group == group)
+        self.retired.iter().any(|(_, old)| self.replicas[*old].group() == group)
     }
 
     /// The first step. It ends the replica's requests.
     pub(super) fn retire(&mut self, turn: &mut Turn, number: usize) {
         self.replicas[number].retire(&mut turn.answers);
-        for list in
-            [&mut self.dirty, &mut self.waiting, &mut self.overdue, &mut self.worked, &mut self.posting.due]
-        {
+        self.dirty.remove(number);
+        self.waiting.remove(number);
+        for list in [&mut self.overdue, &mut self.worked, &mut self.posting.due] {
             list.retain(|other| *other != number);
         }
         self.retired.push_back((turn.now + RETIRED_FOR, number));
@@ -84,7 +84,7 @@ impl Groups {
         // A start that knew neither the data nor the retirement would make an empty replica.
         turn.settings.data_dir.store_table(&self.table).ok()?;
         runtime::mark!("table.destroyed");
-        let group = replica.group;
+        let group = replica.group();
         log.lose(group, Index::ZERO);
         let empty = starting::restored(RecoveredGroup::default(), &[], false);
         let raft = Raft::new(&self.raft_settings, group, false, empty, turn.now);

@@ -26,17 +26,17 @@ impl Groups {
 
     pub(super) fn recover_from_rollback(&mut self, turn: &mut Turn, number: usize) {
         let replica = &mut self.replicas[number];
-        if replica.raft.is_alone() && replica.raft.standing() == Standing::Normal {
+        if replica.raft().is_alone() && replica.raft().standing() == Standing::Normal {
             let remedy = "Restore a backup, or all nodes with `ringraft restore --from DIR --salvage`";
             let reason = format!(
                 "its disk has gone back, and knows no other replica of group {}. {remedy}",
-                replica.group
+                replica.group()
             );
             turn.fatal = Some(Fatal::Corruption { shard: self.shard, reason });
         } else if runtime::mutant!("rollback.confirms_old_leader") {
-            replica.raft.recover(turn.now);
+            replica.raft_mut().recover(turn.now);
         } else {
-            replica.raft.recover_from_rollback(turn.now);
+            replica.raft_mut().recover_from_rollback(turn.now);
         }
         self.mark_dirty(number);
     }
@@ -65,7 +65,7 @@ impl Groups {
         if self.doubts_in.is_none_or(|batch| batch <= log.durable())
             && turn.directory.groups.are_current()
             && self.table.age() == turn.directory.table().age()
-            && self.iter().all(|replica| replica.raft.standing() == Standing::Normal)
+            && self.iter().all(|replica| replica.raft().standing() == Standing::Normal)
         {
             tracing::info!(shard = self.shard, "has recovered what its disk had lost");
             (self.is_rolled_back, log.watch.is_rolled_back) = (false, false);

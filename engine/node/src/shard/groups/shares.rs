@@ -23,12 +23,12 @@ impl Groups {
             self.numbers().filter(|_| turn.has_dataset_limit && self.table.groups().nth(2).is_some())
         {
             let replica = &self.replicas[number];
-            if replica.raft.is_leader() && replica.group.0 > 0 && !replica.is_busy() {
-                replica.machine.inspect(|machine| machine.look_ahead(Ahead::Victims));
-                let Dataset { bytes, slots, eviction_bar, .. } = replica.machine.status().dataset;
+            if replica.raft().is_leader() && replica.group().0 > 0 && !replica.is_busy() {
+                replica.machine().inspect(|machine| machine.look_ahead(Ahead::Victims));
+                let Dataset { bytes, slots, eviction_bar, .. } = replica.machine().status().dataset;
                 own.push(Share {
-                    term: replica.raft.term().0,
-                    group: replica.group.0,
+                    term: replica.raft().term().0,
+                    group: replica.group().0,
                     bytes,
                     slots,
                     eviction_bar: if can_evict { eviction_bar } else { 0 },

@@ -32,7 +32,7 @@ impl Groups {
         self.backlog = Backlog::of(self.recovered.iter().map(|(known, _)| known));
         self.follow_table(turn, &cluster.roster);
         if let Some(number) = self.number_of(GroupId(0))
-            && let Machine::Members(members) = &mut self.replicas[number].machine
+            && let Machine::Members(members) = self.replicas[number].machine_mut()
             && members.is_unfounded()
         {
             members.nodes = Members::founded(&cluster.record).nodes;
@@ -99,7 +99,7 @@ impl Groups {
         replica.set_holding(Holding::Transient, None);
         // The standing does not tell whether a rollback has caused it.
         if self.is_rolled_back || hard_state.standing == Standing::Recovering {
-            replica.raft.recover_from_rollback(turn.now);
+            replica.raft_mut().recover_from_rollback(turn.now);
         }
         if let Some(members) = &self.members {
             replica.adopt_skips(turn, members, &members.skipped());

@@ -35,10 +35,10 @@ fn a_leader_whose_store_lags_holds_further_writes() {
             parts.pass(MOMENT);
         }
     }
-    let last = parts.groups[number].raft.last();
+    let last = parts.groups[number].raft().last();
     parts.request(Write, 0);
     parts.pass(MOMENT);
-    assert_eq!((parts.groups[number].raft.last(), parts.answers().len()), (last, 0));
+    assert_eq!((parts.groups[number].raft().last(), parts.answers().len()), (last, 0));
     parts.groups[number].blocks_are_loaded();
     parts.groups.mark_dirty(number);
     parts.pass(4 * MOMENT);

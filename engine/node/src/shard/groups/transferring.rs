@@ -17,12 +17,12 @@ impl Groups {
         also_to_unfit: bool,
     ) -> bool {
         let replica = &self.replicas[number];
-        if !replica.raft.is_leader() {
+        if !replica.raft().is_leader() {
             return false;
         }
-        let status = replica.raft.status();
+        let status = replica.raft().status();
         let candidate = |of: &FollowerStatus| {
-            let link = peers.for_group(of.node, replica.group).filter(|link| peers.is_up(*link))?;
+            let link = peers.for_group(of.node, replica.group()).filter(|link| peers.is_up(*link))?;
             let is_fit = of.state == FollowerState::Replicate && of.stands && !peers.is_unfit(link);
             (!of.learner).then_some((is_fit, !peers.is_avoided(of.node), of.matched, of.node))
         };
@@ -37,8 +37,8 @@ impl Groups {
 
     pub(super) fn transfer(&mut self, now: Time, number: usize, to: NodeId, why: &str) {
         let replica = &mut self.replicas[number];
-        tracing::info!(group = %replica.group, %to, "handing over, as {why}");
-        let _refused = replica.raft.transfer(now, to);
+        tracing::info!(group = %replica.group(), %to, "handing over, as {why}");
+        let _refused = replica.raft_mut().transfer(now, to);
         self.mark_dirty(number);
     }
 }

@@ -23,7 +23,7 @@ const APPEND_BYTES_MAX: usize = 256 << 10;
 /// The part of a replica that building frames needs.
 pub(crate) trait Sender {
     fn group(&self) -> GroupId;
-    fn raft(&mut self) -> &mut Raft;
+    fn raft_mut(&mut self) -> &mut Raft;
     /// Entries up to this one may be damaged on this disk, and are not read for followers.
     fn damaged_to(&self) -> Index;
     /// The node to which a replica of the group moves. It gets entries at the pace of a snapshot.
@@ -58,7 +58,7 @@ pub(crate) enum Filled {
 impl FrameBuilder {
     /// Adds a replica's messages without entries: votes, acknowledgements, heartbeats. They are small.
     pub(crate) fn add_messages(&mut self, replica: &mut impl Sender, now: Time, to: NodeId) {
-        while let Some(message) = replica.raft().take_message(now, to) {
+        while let Some(message) = replica.raft_mut().take_message(now, to) {
             #[cfg(feature = "simulation")]
             if runtime::probe::is_on() {
                 self.said.push(crate::shard::inspection::Said::new(to, &message));
@@ -75,7 +75,7 @@ impl FrameBuilder {
         now: Time,
         to: NodeId,
     ) -> Filled {
-        while let Some(plan) = replica.raft().next_append(to) {
+        while let Some(plan) = replica.raft_mut().next_append(to) {
             let last = plan.last.min(log.visible(replica.group()));
             if last < plan.first {
                 return Filled::All; // still in the open batch: sent once that is submitted
@@ -93,7 +93,7 @@ impl FrameBuilder {
                 }
                 Cached::Hit { last, bytes } => {
                     let entries_bytes = u32::try_from(bytes).expect("an entry is at most 32 MiB");
-                    self.body.messages.push(replica.raft().append(now, to, last, entries_bytes));
+                    self.body.messages.push(replica.raft_mut().append(now, to, last, entries_bytes));
                     self.tail.extend(self.slices.drain(..).map(Part::Buffer));
                     self.tail_bytes += bytes;
                 }
@@ -113,12 +113,15 @@ impl FrameBuilder {
         first: Index,
         entries: &Buffer,
     ) {
-        let Some(plan) = replica.raft().next_append(to).filter(|plan| plan.first == first) else { return };
+        let Some(plan) = replica.raft_mut().next_append(to).filter(|plan| plan.first == first) else {
+            return;
+        };
         let mut last = Index(first.0 - 1);
         let mut bytes = 0;
         for entry in raft::entries(entries, Check::Shape) {
             let Ok(entry) = entry else { break };
-            if entry.id.index > plan.last || replica.raft().term_at(entry.id.index) != Some(entry.id.term) {
+            if entry.id.index > plan.last || replica.raft_mut().term_at(entry.id.index) != Some(entry.id.term)
+            {
                 break; // truncated since it was read
             }
             last = entry.id.index;
@@ -126,7 +129,7 @@ impl FrameBuilder {
         }
         if bytes > 0 {
             let entries_bytes = u32::try_from(bytes).expect("bounded by what was read");
-            self.body.messages.push(replica.raft().append(now, to, last, entries_bytes));
+            self.body.messages.push(replica.raft_mut().append(now, to, last, entries_bytes));
             self.tail.push(Part::Buffer(entries.slice(0..bytes)));
             self.tail_bytes += bytes;
         }

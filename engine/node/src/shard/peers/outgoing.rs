@@ -147,7 +147,7 @@ impl Peers {
                     Filled::NotCached(first) if first <= sender.damaged_to() => {}
                     Filled::NotCached(first) => {
                         let (purpose, group, last) =
-                            (Purpose::Send { link, to }, sender.group(), sender.raft().last());
+                            (Purpose::Send { link, to }, sender.group(), sender.raft_mut().last());
                         log.load(Load { replica: *replica, purpose, group, first, last });
                     }
                 }

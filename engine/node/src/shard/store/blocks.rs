@@ -159,8 +159,8 @@ fn stop_owner<D: Disk>(groups: &mut Groups, files: &Files<D>, error: &SnapshotEr
         let mut runs = folder.manifest(group).into_iter().flat_map(|manifest| manifest.runs);
         runs.any(|run| Some(&*folder.path(run.name)) == error.path())
     };
-    if let Some(number) = groups.numbers().find(|number| owns(groups[*number].group)) {
-        groups[number].machine.set_stopped(None, &error.to_string());
+    if let Some(number) = groups.numbers().find(|number| owns(groups[*number].group())) {
+        groups[number].machine_mut().set_stopped(None, &error.to_string());
         groups.mark_dirty(number);
     }
 }

@@ -192,7 +192,7 @@ impl<D: Disk> Checkpoints<D> {
     /// The number of applied entries that a new checkpoint would cover. Zero while one is under way, or if
     /// the replica has stopped. What maintenance has written counts as one entry, once the memtables are full.
     fn unflushed(&self, groups: &Groups, replica: usize) -> u64 {
-        let raft = &groups[replica].raft;
+        let raft = groups[replica].raft();
         let entries = raft.applied_index().0.saturating_sub(raft.compacted().index.0);
         let takes_room = self.plan.are_memtables_full() && groups[replica].unflushed().bytes() > 0;
         if self.is_under_way(replica) || groups[replica].has_stopped() {
@@ -255,7 +255,7 @@ impl<D: Disk> Checkpoints<D> {
     /// The files of a replica's checkpoint.
     fn files_of(&mut self, groups: &Groups, replica: usize) -> &mut GroupFiles {
         for number in self.group_files.len()..=replica {
-            let manifest = self.files.folder().manifest(groups[number].group);
+            let manifest = self.files.folder().manifest(groups[number].group());
             let files = manifest.map(|manifest| GroupFiles::of(&manifest, manifest.dead_bytes));
             self.group_files.push(files.unwrap_or_default());
         }
@@ -265,7 +265,7 @@ impl<D: Disk> Checkpoints<D> {
     /// Whether a replica leaves its files as they are, because its group gives or takes slots and the disk has room. The taking group
     /// would write each key several times, and the giving group would copy keys that are about to leave.
     fn spares_merges(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
-        let (files, group) = (*self.files_of(groups, replica), groups[replica].group);
+        let (files, group) = (*self.files_of(groups, replica), groups[replica].group());
         groups.table().order.as_ref().is_some_and(|order| [order.from, order.to].contains(&group))
             && files.has_room()
             && self.space.holds(now, SPARING_ROOM_TIMES * files.bytes)
@@ -280,7 +280,7 @@ impl<D: Disk> Checkpoints<D> {
             }
             let replica = &groups[number];
             let (seen, files) =
-                ((replica.raft.applied_index(), replica.hidden_bytes()), self.files_of(groups, number));
+                ((replica.raft().applied_index(), replica.hidden_bytes()), self.files_of(groups, number));
             if replica.dataset().is_weighed {
                 files.note_live(replica.dataset().bytes, seen.1);
             }
@@ -443,14 +443,15 @@ impl<D: Disk> Checkpoints<D> {
             && !turn.is_stopping
             && let Some(replica) = self.plan.next(turn.now)
         {
-            let raft = &groups[replica].raft;
+            let raft = groups[replica].raft();
             let applied = raft.applied_index();
             let Some(term) = raft.term_at(applied).filter(|_| self.may_flush(groups, replica)) else {
                 self.release(groups, replica);
                 self.plan.take_next();
                 continue;
             };
-            if groups[replica].machine.maintenance_beside(self.plan.are_memtables_full()) == Maintenance::Due
+            if groups[replica].machine().maintenance_beside(self.plan.are_memtables_full())
+                == Maintenance::Due
             {
                 runtime::mark!("save.machine_is_busy");
                 self.release(groups, replica);
@@ -481,7 +482,7 @@ impl<D: Disk> Checkpoints<D> {
     fn spawn_flush(&mut self, turn: &Turn, groups: &mut Groups, number: usize, id: EntryId) -> bool {
         let spares_merges = self.spares_merges(turn.now, groups, number);
         let (files, replica) = (*self.files_of(groups, number), &mut groups[number]);
-        let hidden_bytes = replica.machine.hidden_bytes();
+        let hidden_bytes = replica.machine().hidden_bytes();
         let merges = if spares_merges && !files.is_due {
             Merges::Fewest
         } else if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
@@ -491,20 +492,20 @@ impl<D: Disk> Checkpoints<D> {
         } else {
             Merges::Fewest
         };
-        let Ok(slot) = self.files.folder().begin_build(replica.group, id) else { return false };
+        let Ok(slot) = self.files.folder().begin_build(replica.group(), id) else { return false };
         let spec = BuildSpec {
             store: turn.settings.store,
             shard: u32::from(turn.shard),
             membership: replica.config().encode(),
         };
-        let Some(flush) = replica.machine.begin_flush(&self.files.loader, slot) else {
+        let Some(flush) = replica.machine_mut().begin_flush(&self.files.loader, slot) else {
             groups.mark_dirty(number); // the replica has stopped
             return true;
         };
         replica.unflushed_mut().begin_flush();
         self.flushing.push_back(number);
         self.flush_began = turn.now;
-        count_milestone(turn, Milestone::Frozen, replica.group, id);
+        count_milestone(turn, Milestone::Frozen, replica.group(), id);
         let rest = turn.pacer.flush_rest(&self.files.loader.pause);
         let (directory, shard, free_bytes) = (Arc::clone(&turn.directory), turn.shard, self.space.free_bytes);
         let rest: Rest = Rc::new(move |bytes| {
@@ -527,7 +528,7 @@ impl<D: Disk> Checkpoints<D> {
     /// Holds the planned flushes back for a moment. Returns whether the replica can be frozen.
     pub(super) fn pause(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
         self.paused_until = now + PAUSE;
-        !self.is_under_way(replica) && groups[replica].machine.maintenance_beside(true) != Maintenance::Due
+        !self.is_under_way(replica) && groups[replica].machine().maintenance_beside(true) != Maintenance::Due
     }
 
     /// Step 1 out of turn, once the replica has applied `index`. False: not yet.
@@ -538,7 +539,7 @@ impl<D: Disk> Checkpoints<D> {
         replica: usize,
         index: Index,
     ) -> bool {
-        let raft = &groups[replica].raft;
+        let raft = groups[replica].raft();
         let applied = raft.applied_index();
         let is_ready =
             self.pause(turn.now, groups, replica) && (index..=raft.persisted_index()).contains(&applied);
@@ -582,7 +583,7 @@ impl<D: Disk> Checkpoints<D> {
                     Merges::BySize | Merges::Fewest => {}
                 }
                 groups[replica].unflushed_mut().flush_failed();
-                let Replica { group, machine, .. } = &mut groups[replica];
+                let (group, machine) = (groups[replica].group(), groups[replica].machine_mut());
                 tracing::warn!(%group, %error, "a save failed; the log is kept, and the save tried again");
                 let is_file_lost = matches!(error, FlushError::Below(_));
                 runtime::mark!("save.below_lost", is_file_lost);
@@ -614,7 +615,7 @@ impl<D: Disk> Checkpoints<D> {
                 .get_mut(&built.replica)
                 .is_none_or(|since| turn.now < *since.get_or_insert(turn.now) + FOLLOWERS_WAIT);
             // A compaction without new entries stands at the entry of the checkpoint that it replaces.
-            if id.index < replica.raft.compacted().index {
+            if id.index < replica.raft().compacted().index {
                 runtime::mark!("save.overtaken");
                 drop(built); // a peer's newer snapshot was installed meanwhile
                 self.files.delete_unused();
@@ -626,7 +627,7 @@ impl<D: Disk> Checkpoints<D> {
                     self.awaited.remove(&built.replica);
                 }
                 log.snapshot(built.manifest.group, id, &built.manifest.encode(), false);
-                mutants::after_record(&self.files, log, &replica.raft, &built.manifest);
+                mutants::after_record(&self.files, log, replica.raft(), &built.manifest);
                 self.recorded.push_back(Recorded {
                     batch: log.building(),
                     built,
@@ -687,12 +688,12 @@ impl<D: Disk> Checkpoints<D> {
                 installed.push((replica, id));
             } else {
                 count_milestone(turn, Milestone::Published, group, id);
-                groups[replica].raft.compact(id.index);
+                groups[replica].raft_mut().compact(id.index);
                 count_milestone(turn, Milestone::Shortened, group, id);
                 groups[replica].unflushed_mut().flushed();
                 runtime::mark!("save.replaced", is_replaced);
                 if !is_replaced || runtime::mutant!("save.replaced_machine_serves") {
-                    groups[replica].machine.end_flush(FlushEnd::Kept(served));
+                    groups[replica].machine_mut().end_flush(FlushEnd::Kept(served));
                     self.request_maintenance_if_wanted(groups, replica);
                 }
             }
@@ -718,7 +719,7 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     fn request_maintenance_if_wanted(&mut self, groups: &Groups, replica: usize) {
-        if groups[replica].machine.maintenance() != Maintenance::Done {
+        if groups[replica].machine().maintenance() != Maintenance::Done {
             self.request_maintenance(replica);
         }
     }
@@ -768,13 +769,13 @@ fn followers_need(turn: &Turn, replica: &Replica, index: Index) -> bool {
     replica.leads()
         && !replica.needs_checkpoint()
         && !replica.room().has_full_follower
-        && replica.raft.status().followers.iter().any(needs)
+        && replica.raft().status().followers.iter().any(needs)
 }
 
 fn count_due(turn: &Turn, groups: &Groups, replicas: impl IntoIterator<Item = usize>) {
     for replica in replicas {
-        let Replica { group, raft, .. } = &groups[replica];
+        let (group, raft) = (groups[replica].group(), groups[replica].raft());
         let id = EntryId::new(raft.term_at(raft.applied_index()).unwrap_or_default(), raft.applied_index());
-        count_milestone(turn, Milestone::Due, *group, id);
+        count_milestone(turn, Milestone::Due, group, id);
     }
 }

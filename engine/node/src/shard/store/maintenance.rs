@@ -60,7 +60,7 @@ impl MaintenanceQueue {
                 turn.pacer.postpone_maintenance(turn.now);
             }
             let can_wait = |replica: usize| {
-                groups[replica].machine.maintenance_beside(are_memtables_full) == Maintenance::CanWait
+                groups[replica].machine().maintenance_beside(are_memtables_full) == Maintenance::CanWait
             };
             let Some(replica) = self.next(turn.now, &mut turn.pacer, can_wait) else { return grown_bytes };
             if flushing.contains(&replica) {

@@ -47,14 +47,14 @@ impl Fixture {
         self.parts.request(Kind::Write, 1);
         self.run();
         self.store.checkpoint_all(&self.parts.turn, &self.parts.log, &self.parts.groups);
-        self.parts.groups[0].raft.applied_index()
+        self.parts.groups[0].raft().applied_index()
     }
 
     /// Where the log of group 1 is cut, and the entries of its files.
     fn state(&self) -> (Index, Vec<Index>) {
         let files = self.store.checkpoints.files().folder().status();
         let of_group = files.iter().filter(|file| file.name.group == GroupId(1));
-        (self.parts.groups[0].raft.compacted().index, of_group.map(|file| file.name.id.index).collect())
+        (self.parts.groups[0].raft().compacted().index, of_group.map(|file| file.name.id.index).collect())
     }
 }
 

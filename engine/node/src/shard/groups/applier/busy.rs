@@ -44,7 +44,7 @@ impl<D: Disk> Applier<'_, D> {
         let (bytes, now) = replica.resume_task(self.turn);
         self.groups
             .hosted
-            .get_mut(replica.group)
+            .get_mut(replica.group())
             .into_iter()
             .for_each(|group| group.router.note_work(now, self.turn));
         if bytes.is_some() && replica.needs_blocks() {
@@ -56,12 +56,12 @@ impl<D: Disk> Applier<'_, D> {
     /// Counts a flush as long work of the leaders whose committed entries wait for it.
     pub(crate) fn wait_for_flush(&mut self) {
         for (number, replica) in self.groups.replicas.iter_mut().enumerate() {
-            let waits = replica.leads() && replica.raft.applied_index() < replica.raft.committed();
+            let waits = replica.leads() && replica.raft().applied_index() < replica.raft().committed();
             if waits
                 && !self.groups.worked.contains(&number)
                 && !runtime::mutant!("flush.counts_against_deadline")
             {
-                self.groups.hosted[replica.group].router.note_work(self.turn.now, self.turn);
+                self.groups.hosted[replica.group()].router.note_work(self.turn.now, self.turn);
                 self.groups.worked.push(number);
             }
         }
@@ -74,9 +74,9 @@ impl<D: Disk> Applier<'_, D> {
         }
         for number in self.groups.numbers() {
             let replica = &mut self.groups.replicas[number];
-            if !replica.raft.is_alone() {
-                self.groups.hosted[replica.group].router.note_progress(self.turn);
-                if replica.raft.leader().is_none_or(|leader| leader == self.turn.node()) {
+            if !replica.raft().is_alone() {
+                self.groups.hosted[replica.group()].router.note_progress(self.turn);
+                if replica.raft().leader().is_none_or(|leader| leader == self.turn.node()) {
                     self.tell_busy(number);
                 }
             }
@@ -86,7 +86,7 @@ impl<D: Disk> Applier<'_, D> {
     /// Tells the other nodes of the long work that this shard's leaders have done since the last call.
     pub(crate) fn tell_of_work(&mut self) {
         for number in std::mem::take(&mut self.groups.worked) {
-            if self.groups.replicas[number].raft.is_leader() && !runtime::mutant!("task.not_told") {
+            if self.groups.replicas[number].raft().is_leader() && !runtime::mutant!("task.not_told") {
                 self.tell_busy(number);
             }
         }
@@ -97,7 +97,7 @@ impl<D: Disk> Applier<'_, D> {
         let all = self.turn.directory.nodes.all();
         let others: Vec<NodeId> =
             all.iter().map(|facts| facts.node).filter(|node| *node != self.turn.node()).collect();
-        self.peers.tell_busy(self.turn.now, self.groups.replicas[number].group, &others);
+        self.peers.tell_busy(self.turn.now, self.groups.replicas[number].group(), &others);
     }
 
     /// The leader of `group`, on another node, does long work.

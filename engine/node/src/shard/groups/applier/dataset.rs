@@ -11,7 +11,7 @@ impl<D: Disk> Applier<'_, D> {
     #[inline]
     pub(super) fn follow_dataset(&mut self, number: usize, own: Dataset) {
         self.groups[number].set_dataset(own);
-        self.groups.follow_share(self.turn, self.groups[number].group, own);
+        self.groups.follow_share(self.turn, self.groups[number].group(), own);
     }
 
     /// Brings the sums up to date with all replicas that are not busy.
@@ -21,7 +21,7 @@ impl<D: Disk> Applier<'_, D> {
         }
         for number in self.groups.numbers() {
             if !self.groups[number].is_busy() {
-                self.follow_dataset(number, self.groups[number].machine.status().dataset);
+                self.follow_dataset(number, self.groups[number].machine().status().dataset);
             }
         }
         self.publish_dataset();

@@ -36,17 +36,17 @@ impl<D: Disk> Applier<'_, D> {
     ///
     /// `held_replica` waits for its flush to begin. With `are_memtables_full` only reads are answered.
     pub(crate) fn apply(&mut self, held_replica: Option<usize>, are_memtables_full: bool) -> u64 {
-        let mut dirty = std::mem::take(&mut self.groups.dirty);
+        let dirty = self.groups.dirty.take();
         let mut bytes = 0;
         if !dirty.is_empty() {
             let began = self.turn.read_clock();
             self.tune(&dirty);
             for number in dirty.iter().copied() {
                 let replica = &mut self.groups.replicas[number];
-                replica.is_dirty = false;
+                self.groups.dirty.release(number);
                 if replica.begin_applying()
                     && held_replica != Some(number)
-                    && (replica.group.0 == 0 || !self.turn.directory.machine.is_in_doubt())
+                    && (replica.group().0 == 0 || !self.turn.directory.machine.is_in_doubt())
                 {
                     bytes += self.apply_one(number, are_memtables_full);
                 }
@@ -56,10 +56,7 @@ impl<D: Disk> Applier<'_, D> {
             self.offer_eviction(dirty.iter().copied());
             self.measure_times(began, &dirty);
         }
-        if self.groups.dirty.is_empty() {
-            dirty.clear();
-            self.groups.dirty = dirty; // its memory serves the next turn
-        }
+        self.groups.dirty.reuse(dirty);
         // A replica that a request waits for reads first. So a restarted node answers after one group is
         // applied.
         if self.log.has_queued_loads() {
@@ -67,7 +64,7 @@ impl<D: Disk> Applier<'_, D> {
                 let replica = &self.groups.replicas[number];
                 replica.is_reading_back()
                     && (replica.has_waiting()
-                        || self.groups.router(replica.group).is_some_and(|router| router.has_waiting()))
+                        || self.groups.router(replica.group()).is_some_and(|router| router.has_waiting()))
             };
             self.log.start_loads(self.groups.waiting.iter().copied().any(is_urgent), is_urgent);
         }
@@ -86,12 +83,12 @@ impl<D: Disk> Applier<'_, D> {
 
     fn apply_one(&mut self, number: usize, only_reads: bool) -> u64 {
         let replica = &mut self.groups.replicas[number];
-        let router = &mut self.groups.hosted[replica.group].router;
-        let (before, next) = (replica.unflushed().bytes(), replica.raft.applied_index().next());
-        let began = (next <= replica.raft.committed()).then(|| self.turn.read_clock());
+        let router = &mut self.groups.hosted[replica.group()].router;
+        let (before, next) = (replica.unflushed().bytes(), replica.raft().applied_index().next());
+        let began = (next <= replica.raft().committed()).then(|| self.turn.read_clock());
         self.turn
             .health()
-            .does(began.map_or(Doing::Reading(replica.group), |_| Doing::Applying(replica.group, next)));
+            .does(began.map_or(Doing::Reading(replica.group()), |_| Doing::Applying(replica.group(), next)));
         match replica.apply(
             router,
             self.log,
@@ -104,17 +101,17 @@ impl<D: Disk> Applier<'_, D> {
             Applying::More => self.turn.has_more = true,
             Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
             Applying::NotCached(first) => {
-                self.log.load_to_apply(number, replica.group, first, replica.raft.committed());
+                self.log.load_to_apply(number, replica.group(), first, replica.raft().committed());
             }
         }
         // A leader that turns this node's requests away serves only others.
         let is_served = |leader| !router.is_turned_away_by(leader);
-        if replica.raft.applied_index() >= next && replica.raft.leader().is_some_and(is_served) {
+        if replica.raft().applied_index() >= next && replica.raft().leader().is_some_and(is_served) {
             router.note_progress(self.turn);
         }
         let bytes = began.map_or(0, |began| {
             if self.turn.directory.has_remote_listeners.load(Ordering::Relaxed) {
-                replica.raft.tell_commit(|_| true);
+                replica.raft_mut().tell_commit(|_| true);
             }
             replica.unflushed_mut().add_work(self.turn.read_clock().saturating_sub(began));
             replica.measure_memtable() - before
@@ -125,7 +122,7 @@ impl<D: Disk> Applier<'_, D> {
 
     /// Publishes the changes of a dirty replica, and notes the peers that it owes messages.
     fn follow_applying(&mut self, number: usize, are_memtables_full: bool) {
-        let status = self.groups[number].machine.status();
+        let status = self.groups[number].machine().status();
         if !self.groups[number].is_busy() {
             if self.groups[number].follow_time(&status, self.peers, self.turn.now) {
                 self.groups.overdue.push(number);
@@ -139,11 +136,11 @@ impl<D: Disk> Applier<'_, D> {
             && self.groups.follow_guests(self.turn, self.peers, number);
         let replica = &mut self.groups.replicas[number];
         if let Some(events) =
-            replica.machine.change(|machine| machine.take_events()).flatten().filter(|_| !is_fed)
+            replica.machine_mut().change(|machine| machine.take_events()).flatten().filter(|_| !is_fed)
         {
-            self.groups.outputs.push_back(Output::Events(replica.group, events));
+            self.groups.outputs.push_back(Output::Events(replica.group(), events));
         }
-        let router = &mut self.groups.hosted[replica.group].router;
+        let router = &mut self.groups.hosted[replica.group()].router;
         // The requests behind one that this turn has claimed may go on, too.
         let was_closed = router.take_claimed();
         self.turn.has_more |=
@@ -162,22 +159,22 @@ impl<D: Disk> Applier<'_, D> {
         replica.request_held_entry(self.turn);
         #[cfg(feature = "simulation")]
         if runtime::probe::is_on() {
-            self.groups.touched.push(replica.group);
+            self.groups.touched.push(replica.group());
         }
         if replica.has_tentative_reads() {
             self.groups.leased.push(number);
         }
-        if replica.machine.inspect(|machine| machine.maintenance().max(status.maintenance))
+        if replica.machine().inspect(|machine| machine.maintenance().max(status.maintenance))
             > Some(Maintenance::Done)
             && (!replica.is_replaying() || are_memtables_full)
         {
             self.groups.outputs.push_back(Output::NeedsMaintenance(number));
         }
         if !is_guest {
-            self.turn.directory.groups.publish(self.turn.now, replica.group, &replica.raft);
+            self.turn.directory.groups.publish(self.turn.now, replica.group(), replica.raft());
         }
-        self.log.applied(replica.group, replica.raft.applied_index(), replica.raft.held_everywhere());
-        self.peers.queue_messages(number, replica.group, &replica.raft);
+        self.log.applied(replica.group(), replica.raft().applied_index(), replica.raft().held_everywhere());
+        self.peers.queue_messages(number, replica.group(), replica.raft());
         self.groups[number].publish_followers(self.turn);
         if self.turn.has_more {
             self.groups.mark_dirty(number);
@@ -198,7 +195,7 @@ impl<D: Disk> Applier<'_, D> {
         };
         for number in replicas {
             let replica = &mut self.groups.replicas[*number];
-            let (group, [writes, reads]) = (replica.group, replica.take_answered());
+            let (group, [writes, reads]) = (replica.group(), replica.take_answered());
             record(&metrics.commit, writes.as_slice());
             if record(&metrics.read, reads.as_slice()) {
                 self.groups.hosted[group].router.note_progress(self.turn);

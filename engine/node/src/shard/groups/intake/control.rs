@@ -25,7 +25,7 @@ impl<D: Disk> Intake<'_, D> {
         let (replica, to, now) = (&mut self.groups.replicas[number], head.reply_to, self.turn.now);
         let answer = match (Control::decode(&encoded(body)).filter(is_known), to) {
             (Some(Control::Replicas { wanted, millis }), _) => {
-                let (index, until) = (replica.raft.last(), now + Duration::from_millis(millis.into()));
+                let (index, until) = (replica.raft().last(), now + Duration::from_millis(millis.into()));
                 return replica.add_replicas_waiter(ReplicasWaiter { to, index, wanted, until });
             }
             (Some(Control::Inquiry(inquiry)), ReplyTo::Peer { node, .. }) => {
@@ -34,16 +34,16 @@ impl<D: Disk> Intake<'_, D> {
             }
             (Some(Control::Fence), _) => {
                 replica.parked().fence(to);
-                Some(fence_answer(replica.raft.last()))
+                Some(fence_answer(replica.raft().last()))
             }
             // Until it has applied an entry of its own term, its state may lack acknowledged writes.
             (Some(Control::Serves), _) => {
-                (replica.applied().term == replica.raft.term()).then(|| ControlAnswer::Begun.with(&[]))
+                (replica.applied().term == replica.raft().term()).then(|| ControlAnswer::Begun.with(&[]))
             }
             (Some(Control::Transfer(node)), _) if node == self.turn.node() => {
                 Some(ControlAnswer::Begun.with(&[]))
             }
-            (Some(Control::Transfer(node)), _) => match replica.raft.transfer(now, node) {
+            (Some(Control::Transfer(node)), _) => match replica.raft_mut().transfer(now, node) {
                 Ok(()) => Some(ControlAnswer::Begun.with(&[])),
                 Err(TransferError::NotAVoter { .. }) => Some(ControlAnswer::NotAVoter.with(&[])),
                 Err(_) => None,

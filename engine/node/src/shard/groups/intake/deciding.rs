@@ -37,7 +37,7 @@ impl<D: Disk> Intake<'_, D> {
             replica.unix_ms(self.peers, self.turn.now).filter(|_| has_room && !replica.needs_blocks())
         else {
             self.groups.lacked_room = true;
-            self.groups.hosted[replica.group].router.set_cause(if has_room {
+            self.groups.hosted[replica.group()].router.set_cause(if has_room {
                 Cause::NoLeader
             } else {
                 Cause::NoRoom
@@ -76,7 +76,7 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.fail(head.reply_to, Outcome::NoSpace);
             return 1;
         }
-        let last = replica.raft.last();
+        let last = replica.raft().last();
         let count = replica.propose_decided(
             (self.turn.now, unix_ms),
             self.log,
@@ -86,7 +86,7 @@ impl<D: Disk> Intake<'_, D> {
         let Some(count) = count else { return self.no_room(number).into() };
         // A group that only runs scripts is never idle, and must free keys all the same.
         let replica = &self.groups.replicas[number];
-        let has_written = replica.raft.last() > last;
+        let has_written = replica.raft().last() > last;
         if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
             self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)]);
         }

@@ -23,7 +23,7 @@ impl<D: Disk> Intake<'_, D> {
         {
             return 0;
         }
-        if self.peers.has_newer_setup(self.turn) && self.groups[number].group != GroupId(0) {
+        if self.peers.has_newer_setup(self.turn) && self.groups[number].group() != GroupId(0) {
             runtime::mark!("setup.awaited_by_leader");
             self.groups.lacked_room = true;
             return 0;
@@ -106,7 +106,8 @@ impl<D: Disk> Intake<'_, D> {
             led.iter().any(|(head, body)| replica.needs_time(head, *body))
                 || replica.time_command(self.peers.own_clock_ms(), of_keys).is_some()
         };
-        let lags = replica.raft.committed().0.saturating_sub(replica.raft.applied_index().0) >= UNAPPLIED_MAX;
+        let lags =
+            replica.raft().committed().0.saturating_sub(replica.raft().applied_index().0) >= UNAPPLIED_MAX;
         if !has_room || is_early || lags && has_writes() {
             return self.no_room(number);
         }
@@ -137,9 +138,9 @@ impl<D: Disk> Intake<'_, D> {
         let may_serve = |of: &FollowerStatus| {
             // A follower that has not answered in this term may still be able to serve.
             let may = of.stands || of.state == FollowerState::Probe;
-            !of.learner && may && self.peers.reaches(of.node, replica.group)
+            !of.learner && may && self.peers.reaches(of.node, replica.group())
         };
-        let another_may = replica.raft.status().followers.iter().any(may_serve);
+        let another_may = replica.raft().status().followers.iter().any(may_serve);
         for (count, &(head, body)) in requests.iter().enumerate() {
             match head.kind {
                 Kind::Control => self.control(number, (head, body)),

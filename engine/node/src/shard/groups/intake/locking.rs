@@ -49,7 +49,7 @@ impl<D: Disk> Intake<'_, D> {
             };
             taken += count + usize::from(goes_on);
             let replica = &mut self.groups[number];
-            if replica.machine.with_locks(|locks| locks.take_wake()) == Some(true) {
+            if replica.machine().with_locks(|locks| locks.take_wake()) == Some(true) {
                 replica.parked().wake();
             }
             if !goes_on || !replica.has_open_locks() {
@@ -62,7 +62,7 @@ impl<D: Disk> Intake<'_, D> {
     /// Counts the requests at the front that can be led together.
     fn count_free(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let (replica, router) = self.groups.with_router(number);
-        let is_any_held = replica.machine.with_locks(|locks| locks.is_any_held()) != Some(false);
+        let is_any_held = replica.machine().with_locks(|locks| locks.is_any_held()) != Some(false);
         let is_idle = !is_any_held && replica.parked().is_idle() && !router.has_barriers();
         let (may_span, mut last) = (requests[0].0.reply_to.lane().may_span(), SmallVec::new());
         let version = replica.range_version();
@@ -104,7 +104,7 @@ impl<D: Disk> Intake<'_, D> {
                 waited_ms,
                 ahead_ms: replica.clock().time_ms(0),
             };
-            let admit = |bytes: &[u8]| replica.machine.with_locks(|locks| locks.admit(bytes, arrival));
+            let admit = |bytes: &[u8]| replica.machine().with_locks(|locks| locks.admit(bytes, arrival));
             body.foreign().map_or_else(|| admit(&encoded(body)), admit)?
         };
         Some(Fate::Passes(passage))
@@ -141,7 +141,7 @@ impl<D: Disk> Intake<'_, D> {
         }
         let replica = &mut self.groups[number];
         let note = |locks: &dyn Locks| locks.note_led(body.foreign().unwrap_or_default());
-        let LedStep { growth, changes_range } = replica.machine.with_locks(note).unwrap_or_default();
+        let LedStep { growth, changes_range } = replica.machine().with_locks(note).unwrap_or_default();
         replica.add_growth(growth);
         if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
             replica.as_leader().set_locks(LockTable::Closed);
@@ -200,8 +200,8 @@ impl<D: Disk> Intake<'_, D> {
             if !replica.has_locks() || replica.is_busy() {
                 continue;
             }
-            let leads = replica.raft.is_leader() && replica.open_locks();
-            let counts = replica.machine.with_locks(|locks| locks.review(leads)).unwrap_or_default();
+            let leads = replica.raft().is_leader() && replica.open_locks();
+            let counts = replica.machine().with_locks(|locks| locks.review(leads)).unwrap_or_default();
             sum.transactions += counts.transactions;
             (sum.keys, sum.stuck_keys) = (sum.keys + counts.keys, sum.stuck_keys + counts.stuck_keys);
             parked += replica.parked_count() as u64;

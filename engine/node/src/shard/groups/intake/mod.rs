@@ -156,7 +156,7 @@ impl<D: Disk> Intake<'_, D> {
         let (replica, router) = self.groups.parts(group);
         // The requests of a guest depend on none of these.
         let (unix_ms, standing, has_locks) = replica.map_or((None, Standing::Joining, false), |replica| {
-            (replica.unix_ms(self.peers, self.turn.now), replica.raft.standing(), replica.has_locks())
+            (replica.unix_ms(self.peers, self.turn.now), replica.raft().standing(), replica.has_locks())
         });
         let hop = Hop { target, link, unix_ms: unix_ms.unwrap_or(0), standing, has_locks };
         let (count, lacks_room) = router.forward(self.turn, self.peers, hop, requests);
@@ -173,7 +173,7 @@ impl<D: Disk> Intake<'_, D> {
             ReplyTo::Nobody,
             Time(now.0 + self.turn.settings.deadline_us),
         );
-        let own_term = replica.as_ref().map(|replica| replica.raft.term());
+        let own_term = replica.as_ref().map(|replica| replica.raft().term());
         let term = target.term.or(own_term).or(router.guest().map(|guest| guest.bulletin.term));
         match (router.forwarded().inquiry(term.unwrap_or_default()), replica) {
             _ if router.is_backing_off(target.node, now) => {}

@@ -17,7 +17,7 @@ impl<D: Disk> Intake<'_, D> {
             let some: Offers<'_> = std::iter::zip(&requests[led..], &replaced)
                 .map(|((head, body), new)| (*head, new.as_ref().map_or(*body, |new| new as &dyn Encode)))
                 .collect();
-            let before = self.groups.replicas[number].raft.last();
+            let before = self.groups.replicas[number].raft().last();
             let count = match way {
                 Way::Plain => self.lead_plain(number, &some),
                 Way::Decided => self
@@ -29,7 +29,7 @@ impl<D: Disk> Intake<'_, D> {
                 }
             };
             let replica = &mut self.groups.replicas[number];
-            if replica.raft.last() > before {
+            if replica.raft().last() > before {
                 replica.add_growth(growth);
             }
             led += count;

@@ -35,7 +35,7 @@ impl<D: Disk> Intake<'_, D> {
             if replica.lead(self.turn.now, None, self.log, Writes::Logged, &[(&head, &command)]) == Led::All {
                 replica.note_shift(ahead_ms);
                 tracing::warn!(
-                    group = %replica.group,
+                    group = %replica.group(),
                     ahead_ms,
                     "the clocks have stepped: the group's time runs on, this far ahead of them, and absolute times are converted"
                 );
@@ -69,7 +69,7 @@ impl<D: Disk> Intake<'_, D> {
     fn propose_time(&mut self, number: usize) {
         let is_known = self.keep_time(number);
         let replica = &self.groups.replicas[number];
-        let is_idle = replica.raft.is_leader() && !self.groups.hosted[replica.group].router.has_held();
+        let is_idle = replica.raft().is_leader() && !self.groups.hosted[replica.group()].router.has_held();
         let unix_ms = replica.unix_ms(self.peers, self.turn.now).filter(|_| is_idle && is_known);
         if let Some(command) = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, iter::once(None))) {
             self.offer_one((&replica.time_head(self.turn.now), &command));

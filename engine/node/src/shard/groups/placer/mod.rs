@@ -38,8 +38,8 @@ impl Placer<'_> {
         }
         self.groups.backlog.review(|number| {
             let replica = &self.groups.replicas[number];
-            let last = replica.raft.last();
-            (if replica.has_stopped() { last } else { replica.raft.applied_index() }, last)
+            let last = replica.raft().last();
+            (if replica.has_stopped() { last } else { replica.raft().applied_index() }, last)
         });
         if !self.groups.backlog.is_large() {
             tracing::info!(
@@ -75,7 +75,7 @@ impl Placer<'_> {
         };
         if self.groups.preferences.take_outdated(epoch) {
             let leaders =
-                self.groups.numbers().filter(|number| self.groups.replicas[*number].raft.is_leader());
+                self.groups.numbers().filter(|number| self.groups.replicas[*number].raft().is_leader());
             leaders.for_each(|number| self.groups.preferences.add(number));
         }
         let (nodes, shards_min) = candidates();
@@ -96,7 +96,7 @@ impl Placer<'_> {
         let able = nodes.iter().copied().filter(|node| could_lead(replica, self.peers, *node));
         let best = able.clone().map(|node| self.fitness(node)).min().filter(|best| *best < own);
         let fittest = Vec::from_iter(able.filter(|node| Some(self.fitness(*node)) == best));
-        if let Some(node) = preferred_leader(replica.group, 1, &fittest) {
+        if let Some(node) = preferred_leader(replica.group(), 1, &fittest) {
             self.groups.transfer(self.turn.now, number, node, "that node is fitter");
         }
         self.groups.preferences.add(number);
@@ -110,10 +110,10 @@ impl Placer<'_> {
         seated: Option<NodeId>,
     ) {
         let replica = &self.groups.replicas[number];
-        if !replica.raft.is_leader() {
+        if !replica.raft().is_leader() {
             return;
         }
-        let holders = self.groups.table.placing.of(replica.group);
+        let holders = self.groups.table.placing.of(replica.group());
         let nodes = Vec::from_iter(
             nodes.iter().copied().filter(|node| holders.is_none_or(|holders| holders.keeps(*node))),
         );
@@ -126,8 +126,9 @@ impl Placer<'_> {
             return;
         }
         let named = holders.and_then(|holders| holders.leader).filter(|node| nodes.contains(node));
-        let preferred =
-            || Some((named.or_else(|| preferred_leader(replica.group, shards_min, &nodes))?, CAUGHT_UP_FOR));
+        let preferred = || {
+            Some((named.or_else(|| preferred_leader(replica.group(), shards_min, &nodes))?, CAUGHT_UP_FOR))
+        };
         let is_welcome =
             |(node, _): &(NodeId, Duration)| nodes.contains(node) && !self.fitness(*node).is_avoided();
         let attracted = self.groups.demand.leader_of(number, self.turn.node()).filter(is_welcome);
@@ -150,7 +151,7 @@ impl Placer<'_> {
         let is_working = self
             .groups
             .hosted
-            .get(replica.group)
+            .get(replica.group())
             .is_some_and(|group| group.router.has_seen_work(self.turn.now))
             || replica.leader().is_some_and(|leader| leader.has_long_work());
         if target.is_some() && !is_working && self.turn.now.saturating_sub(since) >= delay {
@@ -177,11 +178,11 @@ impl Placer<'_> {
 
 /// Whether `node` has nearly all committed entries of a replica's group, and is fit to lead.
 fn could_lead(replica: &Replica, peers: &Peers, node: NodeId) -> bool {
-    let status = replica.raft.status();
+    let status = replica.raft().status();
     let keeps_up = |of: &FollowerStatus| {
         let is_replicating = of.node == node && of.state == FollowerState::Replicate;
         is_replicating && !of.learner && of.stands && of.matched.0 + LAG_MAX >= status.committed.0
     };
-    let link = peers.for_group(node, replica.group);
+    let link = peers.for_group(node, replica.group());
     status.followers.iter().any(keeps_up) && link.is_some_and(|link| !peers.is_unfit(link))
 }

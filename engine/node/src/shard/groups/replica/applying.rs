@@ -11,6 +11,7 @@ use snapshot::{Lookups, Progress};
 use super::Replica;
 use super::reading::{PROBED_MAX, hand_over};
 use super::skips::EntryFate;
+use super::states::{NextEntries, Readiness, TaskState};
 use super::task::{Ended, Proof};
 use crate::app::{Ahead, PREFETCHED_MAX, Pass, Ran, Writer};
 use crate::base::health::Doing;
@@ -49,8 +50,14 @@ impl Replica {
     /// Forgets the results of this turn's tasks, which the next entry outdates. Returns whether it can [apply](Replica::apply).
     #[inline]
     pub(crate) fn begin_applying(&mut self) -> bool {
-        (self.has_resumed, self.decisions.ready) = (false, None);
-        !self.has_stopped() && !self.is_busy() && !self.is_loading && !self.needs_blocks
+        self.decisions.ready = None;
+        if let TaskState::Ended = self.task {
+            self.task = TaskState::Idle;
+        }
+        !self.has_stopped()
+            && !self.is_busy()
+            && !matches!(self.entries, NextEntries::Loading)
+            && !self.needs_blocks()
     }
 
     /// Applies the entries that are committed and visible, and answers their writes and the reads between
@@ -75,12 +82,12 @@ impl Replica {
             if applied_bytes >= APPLY_BYTES_PER_TURN_MAX {
                 break Applying::More;
             }
-            if let Some(slice) = self.loaded.pop_front() {
+            if let Some(slice) = self.entries.loaded() {
                 applied_bytes += slice.len();
                 if self.apply_entries(router, &slice, level, answers) {
+                    self.entries.advance();
                     continue;
                 }
-                self.loaded.push_front(slice);
                 break Applying::More;
             }
             let applied = self.raft.applied_index();
@@ -102,14 +109,16 @@ impl Replica {
                 Cached::NotCached | Cached::Compacted => break Applying::NotCached(next),
             }
         };
-        let is_set_aside = self.needs_blocks || self.has_stopped() || self.is_busy();
+        let is_set_aside = self.needs_blocks() || self.has_stopped() || self.is_busy();
         let all = is_set_aside || self.serve_reads(Proof::Confirmed, answers);
         match stop {
             _ if self.has_stopped() || self.skips.is_waiting() => Applying::Done,
-            _ if self.needs_blocks => Applying::NeedsBlocks,
+            _ if self.needs_blocks() => Applying::NeedsBlocks,
             _ if self.is_busy() => Applying::Done,
             stop if all => {
-                self.is_loading = matches!(stop, Applying::NotCached(_));
+                if let Applying::NotCached(_) = stop {
+                    self.entries = NextEntries::Loading;
+                }
                 stop
             }
             _ => Applying::More,
@@ -176,7 +185,7 @@ impl Replica {
             prefetched -= 1;
             if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
                 if !self.apply_command((&entry, self.writer_of(router, &entry)), bytes, level, answers) {
-                    if self.needs_blocks {
+                    if self.needs_blocks() {
                         self.probe_entries(bytes, level, answers.lookups());
                     }
                     return false;
@@ -227,7 +236,7 @@ impl Replica {
                 let start = command.as_ptr().addr() - bytes.as_ptr().addr();
                 self.apply_in_task((id, writer), bytes.slice(start..start + command.len()), level, answers);
             }
-            Ran::NeedsBlocks => self.needs_blocks = true,
+            Ran::NeedsBlocks => self.readiness.await_blocks(),
             ran => self.answer_writer(id, command.len(), (ran, start), answers),
         }
         self.raft.applied_index() == id.index
@@ -260,7 +269,7 @@ impl Replica {
                 hand_over(&mut self.reply, out);
                 self.answer_writer(entry, command_bytes, (ran, start), answers);
             }
-            Ended::NeedsBlocks => self.needs_blocks = true,
+            Ended::NeedsBlocks => self.readiness.await_blocks(),
             Ended::Answered { query, proof, answer } => self.end_query(query, proof, answer, answers),
             Ended::Decided(decision) => self.decisions.ready = Some(Box::new(decision)),
             Ended::Probed => {}
@@ -344,25 +353,27 @@ impl Replica {
 
     /// Whether the replay of its log is reading entries from disk.
     pub(crate) fn is_reading_back(&self) -> bool {
-        !self.needs_blocks && (self.is_loading || !self.loaded.is_empty()) && self.is_replaying()
+        !self.needs_blocks() && !matches!(self.entries, NextEntries::InLog) && self.is_replaying()
     }
 
     /// Takes the entries that were [not cached](Applying::NotCached), or none if reading them has failed.
     pub(crate) fn end_loading(&mut self, entries: impl IntoIterator<Item = Buffer>) {
-        self.is_loading = false;
-        self.loaded.extend(entries);
+        let slices = std::collections::VecDeque::from_iter(entries);
+        self.entries = if slices.is_empty() { NextEntries::InLog } else { NextEntries::Loaded(slices) };
     }
 
     pub(crate) fn needs_blocks(&self) -> bool {
-        self.needs_blocks
+        self.readiness == Readiness::AwaitsBlocks
     }
 
     pub(crate) fn await_blocks(&mut self) {
-        self.needs_blocks = true;
+        self.readiness.await_blocks();
     }
 
     pub(crate) fn blocks_are_loaded(&mut self) {
-        self.needs_blocks = false;
+        if self.needs_blocks() {
+            self.readiness = Readiness::Ready;
+        }
     }
 
     /// Runs the entries after the next one, as far as `bytes` has them, only to request the blocks that they miss.

@@ -8,6 +8,7 @@ use super::Replica;
 use super::decisions::Answer;
 use super::leading::{Led, Writes};
 use super::metadata::{self, Unlogged};
+use super::states::TaskState;
 use super::task::{Decision, Ended};
 use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
 use crate::base::health::Doing;
@@ -54,7 +55,7 @@ impl Replica {
                 return Some(*ready);
             }
         }
-        if self.has_resumed {
+        if let TaskState::Ended = self.task {
             self.decisions.is_awaited = true;
             return None;
         }

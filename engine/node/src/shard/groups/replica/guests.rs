@@ -70,7 +70,8 @@ impl Replica {
 
     /// Keeps the events that no entry has caused, answers the polls that are due, and with `is_review` also those whose time is up.
     pub(crate) fn serve_guests(&mut self, now: Time, peers: &mut Peers, is_review: bool) {
-        let (Some(feed), None, applied) = (&mut self.feed, &self.task, self.raft.applied_index()) else {
+        let (Some(feed), false, applied) = (&mut self.feed, self.task.is_paused(), self.raft.applied_index())
+        else {
             return;
         };
         feed.keep_events(applied, None, &mut self.machine);

@@ -4,10 +4,10 @@ use super::Replica;
 
 impl Replica {
     /// Asserts what holds between turns.
-    pub(crate) fn check(&self) {
+    pub(crate) fn check(&self, is_dirty: bool) {
         assert_eq!(self.feed.is_some(), self.holding.is_placed(), "each holder can feed guests");
         // A dirty replica may not have followed its core yet.
-        let may_lead = self.raft.is_leader() || self.is_dirty;
+        let may_lead = self.raft.is_leader() || is_dirty;
         assert!(
             may_lead || self.leader.is_none() && self.reads.is_empty(),
             "a leader's state ends with its term"

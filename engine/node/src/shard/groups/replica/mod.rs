@@ -28,6 +28,7 @@ pub(crate) mod screening;
 mod sizes;
 mod skipping;
 pub(crate) mod skips;
+mod states;
 mod stopped;
 pub(crate) mod task;
 pub(crate) mod time;
@@ -49,6 +50,7 @@ use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
 use snapshot::Attempts;
 
+use self::states::{NextEntries, Readiness, TaskState};
 use super::leader::{Leader, LockTable, Parked};
 use super::router::{Gate, Router, Target};
 use crate::app::Conditions;
@@ -68,18 +70,14 @@ use machine::Machine;
 use reads::ReadQueue;
 use sizes::{Sizes, Unflushed};
 use skips::Skips;
-use task::Paused;
 use timekeeping::Timekeeping;
 use waiters::Waiters;
 
-/// One group's member on this shard. Other parts drive its core and its machine, and reach the rest through its methods.
+/// One group's member on this shard.
 pub(crate) struct Replica {
-    pub(crate) group: GroupId,
-    pub(crate) raft: Raft,
-    pub(crate) machine: Machine,
-    /// It is in the list of dirty replicas, and in that of replicas with open requests.
-    pub(super) is_dirty: bool,
-    pub(super) is_listed_waiting: bool,
+    group: GroupId,
+    raft: Raft,
+    machine: Machine,
 
     incarnation: u32,
     /// The configuration at the last applied entry. A checkpoint records it.
@@ -121,25 +119,16 @@ pub(crate) struct Replica {
     replicas_waiters: Vec<ReplicasWaiter>,
 
     pulse: Pulse,
-    /// The paused task that has its machine.
-    task: Option<Box<Paused>>,
-    /// A paused task has ended in this turn. No script begins before the turn has applied what is ready.
-    has_resumed: bool,
+    task: TaskState,
     /// The answer of the last task. Its memory is reused.
     reply: Vec<u8>,
     /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
     last_at_start: Index,
-    /// The next entries to apply are being read from disk.
-    is_loading: bool,
-    /// Entries that were read from disk and are applied next.
-    loaded: VecDeque<Buffer>,
-    /// It applies and reads nothing until the blocks that it missed are loaded.
-    needs_blocks: bool,
+    entries: NextEntries,
+    readiness: Readiness,
     /// How often the next entry or read has missed blocks.
     attempts: Attempts,
     skips: Skips,
-    /// Its stop has been logged and published.
-    is_stop_reported: bool,
 
     time: Timekeeping,
     sizes: Sizes,
@@ -197,11 +186,9 @@ impl Replica {
             raft,
             machine,
             pulse,
-            task: None,
-            has_resumed: false,
+            task: TaskState::Idle,
             reply: Vec::new(),
             skips: Skips::default(),
-            is_stop_reported: false,
             config,
             publish_followers_at: Time(0),
             leader: None,
@@ -213,11 +200,8 @@ impl Replica {
             deferred_reads: DeferredReads::default(),
             inherited: None,
             writes: VecDeque::new(),
-            is_dirty: false,
-            is_listed_waiting: false,
-            is_loading: false,
-            loaded: VecDeque::new(),
-            needs_blocks: false,
+            entries: NextEntries::InLog,
+            readiness: Readiness::Ready,
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
@@ -225,6 +209,31 @@ impl Replica {
             damaged_to: Index::ZERO,
             room: Room::default(),
         }
+    }
+
+    #[inline]
+    pub(crate) fn group(&self) -> GroupId {
+        self.group
+    }
+
+    #[inline]
+    pub(crate) fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    #[inline]
+    pub(crate) fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
+    #[inline]
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    #[inline]
+    pub(crate) fn machine_mut(&mut self) -> &mut Machine {
+        &mut self.machine
     }
 
     /// Where requests go: to the node that leads, as far as this replica knows. A stopped replica cannot find their entries.
@@ -445,7 +454,7 @@ impl Replica {
         self.machine = machine;
         self.leader.iter_mut().for_each(|leader| leader.set_locks(LockTable::Closed));
         self.config = Rc::new(config);
-        self.loaded.clear();
+        self.entries.drop_loaded();
         self.unflushed = Unflushed::default();
         self.waiters.drop_to(to, |waiter| answers.fail(waiter, Outcome::Unknown));
         self.deferred_reads.drop_before(to, |to| answers.retry_or_refuse(to));
@@ -459,7 +468,7 @@ impl Replica {
     pub(crate) fn tune(&mut self, turn: &Turn, conditions: &Conditions<'_>) {
         let tells_changes = match &mut self.feed {
             // A paused task keeps the facts with which it began.
-            Some(feed) if self.task.is_none() => {
+            Some(feed) if !self.task.is_paused() => {
                 let is_wanted =
                     conditions.tells_changes || turn.directory.has_remote_listeners.load(Ordering::Relaxed);
                 feed.tells_changes(turn.now, is_wanted, self.raft.applied_index())
@@ -516,7 +525,7 @@ impl Sender for Replica {
         self.group
     }
 
-    fn raft(&mut self) -> &mut Raft {
+    fn raft_mut(&mut self) -> &mut Raft {
         &mut self.raft
     }
 

@@ -44,13 +44,13 @@ impl Replica {
             match self.start_query(query, proof, answers.lookups()) {
                 Some(Ended::Answered { query, answer: Ok(answer), .. }) => ready = Some((query, answer)),
                 Some(_) => {
-                    self.needs_blocks = true;
+                    self.readiness.await_blocks();
                     break;
                 }
                 None => return false,
             }
         }
-        if self.needs_blocks {
+        if self.needs_blocks() {
             self.probe_reads(answers.lookups());
         }
         false
@@ -67,7 +67,7 @@ impl Replica {
         runtime::mark!("task.answered");
         match answer {
             Ok(answer) => _ = self.serve_short(Some((query, answer)), &mut None, proof, answers),
-            Err(NotYet) => self.needs_blocks = true,
+            Err(NotYet) => self.readiness.await_blocks(),
         }
     }
 
@@ -79,7 +79,7 @@ impl Replica {
         proof: Proof,
         answers: &mut Answers,
     ) -> bool {
-        let Replica { machine, attempts, needs_blocks, reply, reads, deferred_reads, raft, .. } = self;
+        let Replica { machine, attempts, readiness, reply, reads, deferred_reads, raft, .. } = self;
         let mut answer = |answers: &mut Answers, to: ReplyTo, query: &[u8]| {
             let place = answers.next();
             match ready.take().filter(|(asked, _)| asked[..] == *query) {
@@ -93,7 +93,7 @@ impl Replica {
                         return None;
                     }
                     Ran::NeedsBlocks => {
-                        *needs_blocks = true;
+                        readiness.await_blocks();
                         return None;
                     }
                     Ran::Done | Ran::Unknown => {}

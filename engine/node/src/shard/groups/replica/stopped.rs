@@ -6,6 +6,7 @@
 use raft::Index;
 
 use super::Replica;
+use super::states::Readiness;
 use crate::request::Outcome;
 use crate::shard::turn::Turn;
 
@@ -13,13 +14,14 @@ impl Replica {
     /// After applying: reports that it has stopped or goes on. Returns whether it has stopped.
     #[inline]
     pub(crate) fn follow_stop(&mut self, turn: &mut Turn) -> bool {
-        if self.has_stopped() != self.is_stop_reported {
+        let has_stopped = self.has_stopped();
+        if has_stopped != (self.readiness == Readiness::Stopped) {
             self.report_stop(turn);
         }
-        if self.is_stop_reported {
+        if has_stopped {
             self.deferred_reads.drop_before(Index(u64::MAX), |to| turn.answers.retry_or_refuse(to));
         }
-        self.is_stop_reported
+        has_stopped
     }
 
     #[cold]
@@ -40,10 +42,9 @@ impl Replica {
             }
             None => tracing::info!(%group, "goes on, from a snapshot of its leader"),
         }
-        self.is_stop_reported = description.is_some();
+        self.readiness = if description.is_some() { Readiness::Stopped } else { Readiness::Ready };
         self.raft.set_aside(turn.now, description.is_some());
-        self.needs_blocks = false;
-        self.loaded.clear();
+        self.entries.drop_loaded();
         // Their entries are in the log, and others may apply them.
         let answers = &mut turn.answers;
         self.waiters.drop_to(Index(u64::MAX), |waiter| answers.fail(waiter, Outcome::Unknown));

@@ -6,6 +6,7 @@ use raft::Time;
 use snapshot::Lookups;
 
 use super::Replica;
+use super::states::TaskState;
 use super::task::{self, Ended, Worker};
 use crate::base::health::Doing;
 use crate::shard::turn::Turn;
@@ -16,7 +17,7 @@ const LOGGED_AFTER: Duration = Duration::from_secs(1);
 impl Replica {
     /// Whether a paused task has its machine.
     pub(crate) fn is_busy(&self) -> bool {
-        self.task.is_some()
+        self.task.is_paused()
     }
 
     /// Runs a call of the machine as a task. `None`: it has paused, and the replica is busy.
@@ -32,7 +33,7 @@ impl Replica {
         match task::start(&self.pulse, lookups, doing, worker, call) {
             Ok((worker, ended)) => self.give_back(worker).then_some(ended),
             Err(paused) => {
-                self.task = Some(paused);
+                self.task = TaskState::Paused(paused);
                 None
             }
         }
@@ -41,7 +42,6 @@ impl Replica {
     /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
     #[inline]
     fn give_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
-        self.task = None;
         let is_current = self.machine.give_back(machine);
         runtime::mark!("task.replaced", !is_current);
         if is_current {
@@ -52,7 +52,7 @@ impl Replica {
 
     /// Runs a slice of the paused task. Returns the bytes of the entry that it has applied, if it has ended, and the present time.
     pub(crate) fn resume_task(&mut self, turn: &mut Turn) -> (Option<u64>, Time) {
-        let task = self.task.as_mut().expect("a busy replica has a task");
+        let TaskState::Paused(task) = &mut self.task else { unreachable!("a busy replica has a task") };
         if !self.raft.is_leader() {
             task.kill_script(); // the next leader runs it
         }
@@ -60,6 +60,7 @@ impl Replica {
         turn.health().does(doing);
         let (ended, now) = (task.resume(), turn.read_clock());
         let Some((worker, ended)) = ended else { return (None, now) };
+        self.task = TaskState::Ended;
         let took = now.saturating_sub(since);
         if took >= LOGGED_AFTER {
             tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
@@ -72,12 +73,11 @@ impl Replica {
         if bytes > 0 {
             self.unflushed.add_work(took);
         }
-        self.has_resumed = true;
         (Some(bytes), now)
     }
 
     /// Ends the script of the paused task, and returns whether there is one.
     pub(crate) fn kill_script(&mut self) -> bool {
-        self.task.as_mut().is_some_and(|task| task.kill_script())
+        if let TaskState::Paused(task) = &mut self.task { task.kill_script() } else { false }
     }
 }

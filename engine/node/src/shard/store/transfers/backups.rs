@@ -147,7 +147,7 @@ impl<D: Disk> Backups<D> {
         replica: usize,
         request: FilesRequest,
     ) -> Result<(), FilesAnswer<'static>> {
-        let (group, applied) = (groups[replica].group, groups[replica].raft.applied_index());
+        let (group, applied) = (groups[replica].group(), groups[replica].raft().applied_index());
         match request.moment {
             _ if groups[replica].has_stopped() || turn.is_stopping => {
                 return Err(FilesAnswer::Failed(format!("group {group} has stopped on this node")));

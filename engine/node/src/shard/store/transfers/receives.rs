@@ -108,7 +108,7 @@ impl<D: Disk> Receive<D> {
     /// Checks that the replica is held, and still lacks the snapshot's entry.
     fn check_wanted(&self, cx: &Context<'_, D>) -> Result<(), &'static str> {
         self.check_held(cx)?;
-        if self.id.index <= cx.groups[self.replica].raft.committed() {
+        if self.id.index <= cx.groups[self.replica].raft().committed() {
             return Err("the log has overtaken it");
         }
         Ok(())
@@ -191,7 +191,7 @@ impl<D: Disk> Receives<D> {
             return self.resume_or_replace(cx, at, sender, begin, manifest);
         }
         let id = manifest.id;
-        if id.index <= cx.groups[replica].raft.committed() {
+        if id.index <= cx.groups[replica].raft().committed() {
             self.senders.acknowledge(sender, transfer);
             return Ok(()); // the log has caught up
         }
@@ -227,7 +227,7 @@ impl<D: Disk> Receives<D> {
             return Err(busy);
         }
         tracing::info!(%group, %id, bytes, "receiving a snapshot");
-        count_milestone(cx.turn, Milestone::Receiving, cx.groups[replica].group, id);
+        count_milestone(cx.turn, Milestone::Receiving, cx.groups[replica].group(), id);
         Ok(())
     }
 
@@ -475,15 +475,15 @@ impl<D: Disk> Receives<D> {
             return self.drop_receive(cx, at, reason);
         }
         let Receive { replica: number, id, .. } = self.receives[at];
-        count_milestone(cx.turn, Milestone::Loaded, cx.groups[number].group, id);
+        count_milestone(cx.turn, Milestone::Loaded, cx.groups[number].group(), id);
         let receive = &mut self.receives[at];
         let replica = &mut cx.groups[number];
         // If the log has the snapshot's entry, the later entries stay.
-        let reset = replica.raft.term_at(id.index) != Some(id.term);
+        let reset = replica.raft().term_at(id.index) != Some(id.term);
         let Some(config) = Config::decode(&manifest.membership) else {
             return self.drop_receive(cx, at, "its configuration is of a newer version");
         };
-        if !replica.raft.snapshot_installed(cx.turn.now, id, &config) {
+        if !replica.raft_mut().snapshot_installed(cx.turn.now, id, &config) {
             runtime::mark!("install.overtaken");
             let reason = "the log has overtaken it";
             return self.drop_receive(cx, at, reason);
@@ -515,7 +515,7 @@ impl<D: Disk> Receives<D> {
     /// Gives up a snapshot. Its sender gets the reason, or success if the log has caught up meanwhile.
     fn drop_receive(&mut self, cx: &mut Context<'_, D>, at: usize, reason: &str) {
         let receive = self.receives.swap_remove(at);
-        let is_committed = receive.id.index <= cx.groups[receive.replica].raft.committed();
+        let is_committed = receive.id.index <= cx.groups[receive.replica].raft().committed();
         tracing::info!(group = %receive.group, id = %receive.id, %reason, "no longer receiving a snapshot");
         if let Some(sender) = receive.sender {
             let transfer = receive.begin.transfer;

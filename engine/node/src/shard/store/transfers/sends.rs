@@ -153,14 +153,14 @@ impl<D: Disk> Sends<D> {
         let Ok(peer) = target(cx, replica, to) else { return };
         let running = self.outgoing.iter().find(|out| out.replica == replica && out.to == to);
         if let Some(id) = running.map(|outgoing| outgoing.id) {
-            cx.groups[replica].raft.offer_snapshot(cx.turn.now, to, id);
+            cx.groups[replica].raft_mut().offer_snapshot(cx.turn.now, to, id);
             return;
         }
         if !cx.turn.directory.nodes.is_reachable(to) {
             return; // the core asks again once the follower is back
         }
-        let group = cx.groups[replica].group;
-        let compacted = cx.groups[replica].raft.compacted().index;
+        let group = cx.groups[replica].group();
+        let compacted = cx.groups[replica].raft().compacted().index;
         let reaches = |manifest: &Manifest| manifest.id.index >= compacted;
         let Some(manifest) = cx.files().folder().manifest(group).filter(reaches) else {
             return cx.checkpoints.request(cx.turn, cx.groups, replica); // the core asks again
@@ -198,8 +198,8 @@ impl<D: Disk> Sends<D> {
             complete_bytes: 0,
         });
         self.send_next_file(cx, self.outgoing.len() - 1);
-        count_milestone(cx.turn, Milestone::Offered, cx.groups[replica].group, id);
-        cx.groups[replica].raft.offer_snapshot(cx.turn.now, to, id);
+        count_milestone(cx.turn, Milestone::Offered, cx.groups[replica].group(), id);
+        cx.groups[replica].raft_mut().offer_snapshot(cx.turn.now, to, id);
         cx.turn.has_more = true;
     }
 
@@ -230,7 +230,7 @@ impl<D: Disk> Sends<D> {
             Ok(read) => {
                 if read.chunk.is_none() {
                     let Outgoing { replica, id, .. } = self.outgoing[at];
-                    count_milestone(cx.turn, Milestone::Sending, cx.groups[replica].group, id);
+                    count_milestone(cx.turn, Milestone::Sending, cx.groups[replica].group(), id);
                 }
                 let outgoing = &mut self.outgoing[at];
                 if !outgoing.current.return_sender(read.sender, read.chunk) {
@@ -238,7 +238,7 @@ impl<D: Disk> Sends<D> {
                 }
             }
             Err(error) => {
-                tracing::error!(group = %cx.groups[self.outgoing[at].replica].group, %error,
+                tracing::error!(group = %cx.groups[self.outgoing[at].replica].group(), %error,
                     "cannot read a snapshot that is to be sent");
                 self.end_send(cx, at, false);
             }
@@ -258,7 +258,7 @@ impl<D: Disk> Sends<D> {
                 Next::Over(Ok(())) if self.send_next_file(cx, at) => {}
                 Next::Over(outcome) => {
                     let outgoing = &self.outgoing[at];
-                    let group = cx.groups[outgoing.replica].group;
+                    let group = cx.groups[outgoing.replica].group();
                     match &outcome {
                         Ok(()) => {
                             tracing::info!(%group, to = %outgoing.to, id = %outgoing.id, "sent a snapshot")
@@ -351,7 +351,7 @@ impl<D: Disk> Sends<D> {
         if let Some(socket) = outgoing.connection.link.socket() {
             cx.turn.actions.push(Action::Close { socket });
         }
-        cx.groups[outgoing.replica].raft.snapshot_sent(cx.turn.now, outgoing.to, outgoing.id, ok);
+        cx.groups[outgoing.replica].raft_mut().snapshot_sent(cx.turn.now, outgoing.to, outgoing.id, ok);
         cx.groups.mark_dirty(outgoing.replica);
         cx.files().delete_unused();
         self.send_postponed(cx);
@@ -383,10 +383,10 @@ fn target<D: Disk>(cx: &Context<'_, D>, replica: usize, to: NodeId) -> Result<Pe
     if !replica.leads() && !runtime::mutant!("transfer.outlives_leadership") {
         return Err("this node leads the group no more");
     }
-    if !replica.raft.is_member(to) && !runtime::mutant!("transfer.outlives_follower") {
+    if !replica.raft().is_member(to) && !runtime::mutant!("transfer.outlives_follower") {
         return Err("the follower has left the group");
     }
-    let link = cx.peers.for_group(to, replica.group).ok_or("no link leads to the follower")?;
+    let link = cx.peers.for_group(to, replica.group()).ok_or("no link leads to the follower")?;
     Ok(cx.peers.peer(link))
 }
 
