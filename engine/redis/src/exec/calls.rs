@@ -51,6 +51,12 @@ pub(super) fn bucket_of(took_us: u64) -> usize {
     took_us.min(1 << 31).next_power_of_two().ilog2() as usize
 }
 
+/// The first word of an error reply.
+pub(super) fn code_of(reply: &[u8]) -> &[u8] {
+    let end = reply.iter().take(ERROR_CODE_BYTES_MAX).position(|byte| *byte == b' ');
+    end.and_then(|end| reply.get(1..end)).unwrap_or(b"ERR")
+}
+
 /// The calls and errors of a shard or of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallStatistics {
@@ -74,10 +80,12 @@ impl CallStatistics {
 
     /// Counts an error reply.
     pub fn count_error(&mut self, reply: &[u8]) {
-        self.errors_total += 1;
-        let end = reply.iter().take(ERROR_CODE_BYTES_MAX).position(|byte| *byte == b' ');
-        let code = end.and_then(|end| reply.get(1..end)).unwrap_or(b"ERR");
-        self.count_code(code, 1);
+        self.count_errors(code_of(reply), 1);
+    }
+
+    pub(super) fn count_errors(&mut self, code: &[u8], count: u64) {
+        self.errors_total += count;
+        self.count_code(code, count);
     }
 
     /// The number of all error replies, and of those that blame the cluster and not the command.

@@ -1,10 +1,31 @@
-//! The [statistics](CallStatistics) of one shard, which any shard can read. Only the first call of a command and errors take a lock.
+//! The [statistics](CallStatistics) of one shard, which any shard can read. Only the first call of a command takes a lock, and an
+//! error with an unusual code.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::calls::{CallStatistics, Calls, Ending, bucket_of};
+use super::calls::{CallStatistics, Calls, Ending, bucket_of, code_of};
+
+/// The codes of errors that a load may meet with each request.
+const USUAL_CODES: [&str; 16] = [
+    "ERR",
+    "WRONGTYPE",
+    "OOM",
+    "NOSCRIPT",
+    "MOVED",
+    "CROSSSLOT",
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "TIMEOUT",
+    "NOSPACE",
+    "NOAUTH",
+    "NOPERM",
+    "EXECABORT",
+    "BUSYKEY",
+    "BUSYGROUP",
+    "NOGROUP",
+];
 
 /// The [`Calls`] of one command. Aligned, so that two shards do not write to one cache line.
 #[derive(Debug, Default)]
@@ -24,11 +45,18 @@ struct Listed {
 
 /// The reading side.
 #[derive(Clone, Debug, Default)]
-pub struct CountedCalls(Arc<Mutex<Listed>>);
+pub struct CountedCalls(Arc<Counted>);
+
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Counted {
+    listed: Mutex<Listed>,
+    usual_errors: [AtomicU64; USUAL_CODES.len()],
+}
 
 impl CountedCalls {
     fn lock(&self) -> MutexGuard<'_, Listed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.listed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The counts since the last reset.
@@ -43,7 +71,7 @@ impl CountedCalls {
     }
 
     fn collect(&self, read: fn(&AtomicU64) -> u64) -> CallStatistics {
-        let listed = self.lock();
+        let (errors, listed) = (self.errors(read), self.lock());
         let calls = listed.commands.iter().map(|(name, counters)| {
             let Counters { within, total_us, rejected, failed } = &**counters;
             (
@@ -58,18 +86,35 @@ impl CountedCalls {
         });
         CallStatistics {
             commands: calls.filter(|(_, calls)| calls.count() + calls.rejected > 0).collect(),
-            ..listed.errors.clone()
+            ..errors
         }
     }
 
     /// Counts an error reply.
     pub fn count_error(&self, reply: &[u8]) {
-        self.lock().errors.count_error(reply);
+        self.count_errors(code_of(reply), 1);
+    }
+
+    fn count_errors(&self, code: &[u8], count: u64) {
+        match USUAL_CODES.iter().position(|usual| usual.as_bytes() == code) {
+            Some(place) => add(&self.0.usual_errors[place], count),
+            None => self.lock().errors.count_errors(code, count),
+        }
+    }
+
+    fn errors(&self, read: fn(&AtomicU64) -> u64) -> CallStatistics {
+        let mut errors = CallStatistics::default();
+        let usual = USUAL_CODES.iter().zip(self.0.usual_errors.iter().map(read));
+        usual
+            .filter(|(_, count)| *count > 0)
+            .for_each(|(code, count)| errors.count_errors(code.as_bytes(), count));
+        errors.add_errors(&self.lock().errors);
+        errors
     }
 
     /// See [`CallStatistics::error_counts`].
     pub fn error_counts(&self) -> (u64, u64) {
-        self.lock().errors.error_counts()
+        self.errors(|counter| counter.load(Relaxed)).error_counts()
     }
 }
 
@@ -113,8 +158,13 @@ impl CallCounter {
             let sums = [(total_us, more.total_us), (rejected, more.rejected), (failed, more.failed)];
             within.iter().zip(more.within).chain(sums).for_each(|(counter, more)| add(counter, more));
         }
-        if other.errors_total > 0 {
-            self.counted.lock().errors.add_errors(other);
+        let mut without_code = other.errors_total;
+        for (code, count) in &other.errors {
+            self.counted.count_errors(code, *count);
+            without_code = without_code.saturating_sub(*count);
+        }
+        if without_code > 0 {
+            self.counted.lock().errors.errors_total += without_code;
         }
     }
 
@@ -146,6 +196,7 @@ mod tests {
             assert_eq!(counted.read(), right);
         }
         right.count_error(b"-WRONGTYPE no");
+        right.count_error(b"-MINE no");
         for add in [CallCounter::add, |counter: &mut CallCounter, all: &CallStatistics| {
             counter.add_encoded(&all.encode())
         }] {
