@@ -50,8 +50,8 @@ pub(super) enum Message {
     Subscribed,
     /// Shard 0 has decided where connections go.
     Relocate(Directive),
-    /// It follows a visit, and keeps connections from moving until the shard has had that.
-    Visited(UnderWay),
+    /// It follows a survey, and keeps connections from moving until the shard has had that.
+    Surveyed(UnderWay),
 }
 
 impl Front for Clients {
@@ -90,7 +90,7 @@ impl Front for Clients {
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
             Message::Relocate(directive) => self.follow_directive(&directive),
-            Message::Visited(under_way) => drop(under_way),
+            Message::Surveyed(under_way) => drop(under_way),
             Message::Subscribed => self.messaging.note_subscriptions(),
         }
     }
@@ -141,7 +141,7 @@ impl Front for Clients {
         if self.messaging.take_news() {
             self.tell_changed_counts(host);
         }
-        if !self.connections.has_output() && !self.has_visits() && self.messaging.queued().is_empty() {
+        if !self.connections.has_output() && !self.has_surveys() && self.messaging.queued().is_empty() {
             return;
         }
         for ask in self.connections.take_forwarded() {
@@ -150,7 +150,7 @@ impl Front for Clients {
                 .for_each(|shard| host.send(shard, Message::Ask(ask.clone(), ReplyTo::Nobody)));
         }
         self.send_broadcasts(host);
-        self.begin_visits(host);
+        self.begin_surveys(host);
     }
 
     fn tick(&mut self, actions: &mut Vec<Action>) {
@@ -217,7 +217,7 @@ impl Front for Clients {
         if self.has_groups && (to.is_ordered || to.is_step()) {
             return self.on_ordered_answer(to, outcome, bytes);
         }
-        if outcome == Outcome::Outdated && self.retry_unordered(to, &bytes) {
+        if outcome == Outcome::Outdated && self.retry(Ticket { is_ordered: false, ..to }, outcome, &bytes) {
             return;
         }
         self.on_answer(to, outcome, bytes);
@@ -230,7 +230,7 @@ impl Front for Clients {
         self.record_answered(|| host.read_clock());
         self.advance_sync();
         if self.has_leavers() {
-            self.send_off_leavers(host.actions());
+            self.send_off_leavers(host);
         }
         self.send_replies(self.connections.now, host.actions());
     }

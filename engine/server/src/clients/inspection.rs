@@ -46,9 +46,11 @@ impl Clients {
             ("unread bytes of clients", clients().map(Connection::unread_bytes).sum()),
             (
                 "clients with speculative reads",
-                clients().filter(|client| client.speculative.is_open()).count(),
+                clients().filter(|client| client.replies.speculative().is_open()).count(),
             ),
             ("connections with requests in order", self.cross_group.order.len()),
+            ("connections in transit", self.shared.transit.moves()),
+            ("surveys of connections", self.shared.transit.surveys()),
             ("transactions", self.cross_group.len()),
             ("transactions in groups", usize::from(self.connections.metrics().transaction_parts.get() > 0)),
             ("unread bytes counted", self.usage.unread_bytes),

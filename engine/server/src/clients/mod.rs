@@ -92,7 +92,7 @@ struct Clients {
     syncing: Option<suspended::syncing::Syncing>,
     monitors: Monitors,
     pause: Pause,
-    visits: operators::visits::Visits,
+    surveys: operators::surveys::Surveys,
     rates: Rates,
     calls: CallCounter,
     // Outputs, until the shard takes them.
@@ -142,7 +142,7 @@ impl Clients {
             calls: CallCounter::of(shared.call_statistics(settings.shard)),
             store_requests: VecDeque::new(),
             shared,
-            visits: Default::default(),
+            surveys: Default::default(),
         }
     }
 
@@ -197,7 +197,7 @@ impl Clients {
             let socket = client.socket;
             self.messaging.queue_due(client, holds_messages);
             client.take_slice();
-            if client.watches.has_ended() || client.speculative.has_reads() {
+            if client.watches.has_ended() || client.replies.speculative().has_reads() {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
             }
@@ -233,15 +233,15 @@ impl Clients {
         }
     }
 
-    /// Queues the requests that a client's answers have made due: they give its watches back, and repeat its reads.
+    /// Queues the requests that a client's answers have made due: they give its watches back, and retry its reads.
     #[cold]
     fn ask_for_client(&mut self, index: usize) {
         let client = &mut self.connections[index];
         let socket = client.socket;
         let ended: Vec<_> = std::iter::from_fn(|| client.watches.next_ended(&client.replies)).collect();
-        let repetitions = client.take_repetitions(self.reply_limits.firm_requests);
+
         ended.into_iter().for_each(|watch| self.connections.end_watch(socket, watch));
-        self.repeat(socket, repetitions);
+        self.retry_reads(index);
     }
 
     /// Handles the end of a send.

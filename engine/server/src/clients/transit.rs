@@ -1,17 +1,22 @@
-//! Keeps connections at their shards while a command such as CLIENT KILL visits all shards. It would miss one that moves meanwhile.
+//! Keeps connections at their shards during a *survey*: a command such as CLIENT KILL, which asks all shards. It would miss a
+//! connection in transit. Moves go first, since they are rare and a client may repeat its surveys without a pause.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
-/// The moves and the visits that are under way in a node. Each side counts itself before it looks at the other.
+/// How often a waiting side looks at the other.
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The moves and the surveys that are under way in a node. Each side counts itself before it looks at the other.
 #[derive(Default)]
 pub(super) struct Transit {
     moves: Arc<AtomicUsize>,
-    visits: Arc<AtomicUsize>,
+    surveys: Arc<AtomicUsize>,
 }
 
-/// One move or visit, which ends when this is dropped.
+/// One move or survey, which ends when this is dropped.
 pub(super) struct UnderWay(Arc<AtomicUsize>);
 
 impl UnderWay {
@@ -28,17 +33,19 @@ impl Drop for UnderWay {
 }
 
 impl Transit {
-    /// Begins a move, unless a visit is under way.
-    pub(super) fn begin_move(&self) -> Option<UnderWay> {
-        Some(UnderWay::among(&self.moves)).filter(|_| self.visits.load(SeqCst) == 0)
+    pub(super) fn begin_move(&self) -> UnderWay {
+        UnderWay::among(&self.moves)
     }
 
-    /// Keeps further moves from beginning.
-    pub(super) fn begin_visit(&self) -> UnderWay {
-        UnderWay::among(&self.visits)
+    pub(super) fn begin_survey(&self) -> UnderWay {
+        UnderWay::among(&self.surveys)
     }
 
-    pub(super) fn has_moves(&self) -> bool {
-        self.moves.load(SeqCst) > 0
+    pub(super) fn moves(&self) -> usize {
+        self.moves.load(SeqCst)
+    }
+
+    pub(super) fn surveys(&self) -> usize {
+        self.surveys.load(SeqCst)
     }
 }

@@ -11,7 +11,6 @@ pub(super) mod pace;
 pub(super) mod relocation;
 pub(super) mod replies;
 mod sending;
-pub(super) mod speculative;
 pub(super) mod spreading;
 pub(super) mod table;
 pub(super) mod timings;
@@ -32,8 +31,8 @@ use node::request::{Form, ReplyTo};
 use pace::Pace;
 use redis::{Broadcast, Login, Request, Session};
 use replies::ReplyQueue;
+use replies::SavedRead;
 use sending::Sender;
-use speculative::{Repetition, SpeculativeReads};
 use timings::Timings;
 use watches::Watches;
 
@@ -178,7 +177,6 @@ pub(crate) struct Connection {
     /// Its index among the arrivals of this turn.
     pub(crate) arrival: Option<usize>,
     pub(crate) replies: ReplyQueue,
-    pub(crate) speculative: SpeculativeReads,
     /// Its next command waits until no speculative read is open.
     awaits_reads: bool,
     /// A command has had to wait for speculative reads since the last tick: its pipeline is not all reads.
@@ -228,7 +226,7 @@ impl Connection {
             is_scheduled: false,
             arrival: None,
             replies: ReplyQueue::default(),
-            speculative: SpeculativeReads::default(),
+
             awaits_reads: false,
             mixes_commands: false,
             written: WrittenGroups::default(),
@@ -291,12 +289,12 @@ impl Connection {
     /// Keeps a speculative read, to repeat it as a firm one.
     pub(crate) fn read_speculatively(&mut self, reply: u64, form: Form, request: &Request<'_>) {
         self.awaits_reads = false;
-        self.speculative.push(reply, request.group, form, &request.command);
+        self.replies.speculate(reply, form, request);
     }
 
     /// Has the command at offset `start` of this turn's arrival wait for earlier answers.
     pub(crate) fn hold(&mut self, start: usize) {
-        if self.speculative.is_open() {
+        if self.replies.speculative().is_open() {
             (self.awaits_reads, self.mixes_commands) = (true, true);
         } else {
             self.pace.narrow(self.replies.len());
@@ -315,26 +313,24 @@ impl Connection {
         if is_too_long {
             self.pace.on_too_long();
         }
-        self.speculative.on_answer(reply, is_too_long)
+        self.replies.on_speculative_answer(reply, is_too_long)
     }
 
-    /// Takes the reads that can be repeated now, with at most `firm_max` under way.
-    pub(crate) fn take_repetitions(&mut self, firm_max: usize) -> Vec<Repetition> {
-        self.speculative.settle(&mut self.replies);
-        let mut repetitions = Vec::new();
-        if self.speculative.is_repeating() {
-            self.independent_before = None;
-            // Replies that wait behind the front one must not keep it from being asked for.
-            let window = match self.unread_bytes() {
-                0..=UNREAD_PAUSE_BYTES => self.pace.unanswered_max().min(firm_max),
-                unread => usize::from(
-                    unread - self.replies.waiting_bytes() - self.carried.bytes() <= UNREAD_PAUSE_BYTES,
-                ),
-            };
-            repetitions
-                .extend(std::iter::from_fn(|| self.speculative.next_repetition(&self.replies, window)));
+    /// Takes the speculative reads that can be retried now, with at most `firm_max` under way.
+    pub(crate) fn take_retries(&mut self, firm_max: usize) -> Vec<SavedRead> {
+        self.replies.settle_reads();
+        if !self.replies.speculative().is_retrying() {
+            return Vec::new();
         }
-        repetitions
+        self.independent_before = None;
+        // Replies that wait behind the front one must not keep it from being asked for.
+        let window = match self.unread_bytes() {
+            0..=UNREAD_PAUSE_BYTES => self.pace.unanswered_max().min(firm_max),
+            unread => usize::from(
+                unread - self.replies.waiting_bytes() - self.carried.bytes() <= UNREAD_PAUSE_BYTES,
+            ),
+        };
+        self.replies.take_retries(window)
     }
 
     /// Where the answers to the steps of the suspended command go.
@@ -422,7 +418,8 @@ impl Connection {
     #[cold]
     pub(crate) fn drop_withheld(&mut self) {
         let Some(first) = self.replies.first_withheld() else { return };
-        let waiting = self.broadcasts.iter().map(|(reply, _)| *reply).chain(self.speculative.replies());
+        let waiting =
+            self.broadcasts.iter().map(|(reply, _)| *reply).chain(self.replies.speculative().replies());
         let behind: Vec<u64> = waiting.filter(|reply| *reply > first).collect();
         behind.into_iter().for_each(|reply| self.withhold(reply));
         self.broadcasts.retain(|(reply, _)| *reply < first);
@@ -453,8 +450,8 @@ impl Connection {
         let bytes = UNANSWERED_BYTES_MAX.saturating_sub(self.replies.request_bytes());
         if self.is_closing()
             || self.is_paused
-            || self.awaits_reads && self.speculative.is_open()
-            || self.speculative.is_repeating()
+            || self.awaits_reads && self.replies.speculative().is_open()
+            || self.replies.speculative().is_retrying()
             || self.suspended.is_some()
             || self.watches.holds_commands(&self.replies)
             || self.is_outdated()

@@ -18,7 +18,7 @@ use super::{Connection, Usage, WrittenGroups};
 use crate::clients::Clients;
 use crate::clients::bodies::Requests;
 use crate::clients::front::Message;
-use crate::clients::transit::UnderWay;
+use crate::clients::transit::{LOOK_INTERVAL, UnderWay};
 use node::base::io::Action;
 use node::request::RequestHead;
 use node::shard::front::Host;
@@ -29,6 +29,8 @@ const TURNS_MIN: u8 = 32;
 const BUSY_FOR: Duration = Duration::from_millis(250);
 /// A connection stays at least this long at one host before it goes to another.
 const STAY_MIN: Duration = Duration::from_secs(1);
+/// A connection that has waited this long for a survey stays where it is.
+const SURVEY_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Where one connection belongs.
 #[derive(Default)]
@@ -69,6 +71,8 @@ pub(crate) struct Relocation {
     has_several_hosts: bool,
     spreading: Spreading,
     leavers: Vec<SocketId>,
+    /// Some of them wait for surveys to end, until this time. No new survey begins meanwhile.
+    awaits_surveys: Option<(UnderWay, Time)>,
     /// This turn has taken all input of the clients.
     has_all_input: bool,
 }
@@ -226,7 +230,9 @@ impl Clients {
     }
 
     /// Lets the connections go that have no reply left to send.
-    pub(crate) fn send_off_leavers(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn send_off_leavers(&mut self, host: &mut Host<'_>) {
+        let (now, waited) = (self.connections.now, self.relocation.awaits_surveys.take());
+        let until = waited.as_ref().map_or(now + SURVEY_WAIT_MAX, |(_, until)| *until);
         // Input that the shard has put off would be lost.
         if !std::mem::take(&mut self.relocation.has_all_input) {
             return;
@@ -238,11 +244,21 @@ impl Clients {
             let has_open = !client.has_sent_all() && !runtime::mutant!("relocation.leaves_replies")
                 || client.carried.bytes() > 0
                 || client.watches.has_ended();
-            match client.affinity.leaves_for.filter(|_| client.can_relocate() && !is_stopping) {
+            match client.affinity.leaves_for.filter(|_| client.can_relocate() && !is_stopping && now < until)
+            {
                 Some(_) if has_open || self.cross_group.order.has_requests(socket) => {
                     self.relocation.leavers.push(socket)
                 }
-                Some(shard) => self.send_off(index, shard, actions),
+                Some(shard) => {
+                    let under_way = self.shared.transit.begin_move();
+                    if self.shared.transit.surveys() == 0 {
+                        self.send_off(index, shard, under_way, host.actions());
+                    } else {
+                        self.relocation.awaits_surveys = Some((under_way, until));
+                        self.relocation.leavers.push(socket);
+                        host.wake_by(now + LOOK_INTERVAL);
+                    }
+                }
                 None => {
                     client.affinity.leaves_for = None;
                     self.connections.touch(index);
@@ -251,11 +267,7 @@ impl Clients {
         }
     }
 
-    fn send_off(&mut self, index: usize, shard: u16, actions: &mut Vec<Action>) {
-        let Some(under_way) = self.shared.transit.begin_move() else {
-            self.connections[index].affinity.leaves_for = None;
-            return self.connections.touch(index);
-        };
+    fn send_off(&mut self, index: usize, shard: u16, under_way: UnderWay, actions: &mut Vec<Action>) {
         let Some(client) = self.connections.remove(index) else { return };
         runtime::mark!("relocation.left");
         self.usage.replace(client.counted, Usage::default());

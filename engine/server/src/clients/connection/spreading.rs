@@ -63,9 +63,8 @@ pub(crate) struct Spreading {
     serving: Vec<u16>,
     /// The last review has moved connections, so the loads are not those of the present shards yet.
     is_settling: bool,
-    /// The reviews in a row that would have done with fewer shards, and those without a busy connection.
-    light_reviews: u32,
-    idle_reviews: u32,
+    /// The reason for fewer shards that the last reviews have found, and their number.
+    excess: Option<(Excess, u32)>,
     /// The reviews until further shards may serve again.
     resting_reviews: u32,
 }
@@ -73,6 +72,8 @@ pub(crate) struct Spreading {
 /// Why too many shards serve.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Excess {
+    Idle,
+    FewConnections,
     LightLoad,
     NoCores,
 }
@@ -129,27 +130,25 @@ impl Spreading {
     fn choose(&mut self, hosts: &[u16], loads: &[ShardLoad]) {
         self.resting_reviews = self.resting_reviews.saturating_sub(1);
         let connections: usize = loads.iter().map(|load| load.connections).sum();
-        if connections == 0 {
-            self.idle_reviews = self.idle_reviews.saturating_add(1);
-            self.helpers.take_if(|_| self.idle_reviews >= IDLE_REVIEWS);
-            return;
-        }
-        (self.idle_reviews, self.light_reviews) = (0, self.light_reviews.saturating_add(1));
-        if connections < SPREAD_CONNECTIONS_MIN {
-            self.helpers.take_if(|_| self.light_reviews >= FEW_REVIEWS);
-            return;
-        }
-        match self.excess(hosts, loads) {
-            None if self.resting_reviews > 0 => {}
-            None => self.grow(hosts, loads, connections),
-            Some(Excess::NoCores) if self.light_reviews < FEW_REVIEWS => return,
-            Some(Excess::LightLoad) if self.light_reviews < LIGHT_REVIEWS => return,
-            Some(excess) => {
-                self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
-                self.resting_reviews = if excess == Excess::NoCores { RESTING_REVIEWS } else { 0 };
+        let found = match connections {
+            0 => Some(Excess::Idle),
+            1..SPREAD_CONNECTIONS_MIN => Some(Excess::FewConnections),
+            _ => self.excess(hosts, loads),
+        };
+        let reviews =
+            1 + self.excess.take().filter(|(last, _)| Some(*last) == found).map_or(0, |(_, count)| count);
+        match (found, reviews) {
+            (None, _) if self.resting_reviews > 0 => {}
+            (None, _) => self.grow(hosts, loads, connections),
+            (Some(Excess::Idle), IDLE_REVIEWS..) | (Some(Excess::FewConnections), FEW_REVIEWS..) => {
+                self.helpers = None
             }
+            (Some(Excess::NoCores), FEW_REVIEWS..) | (Some(Excess::LightLoad), LIGHT_REVIEWS..) => {
+                self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
+                self.resting_reviews = if found == Some(Excess::NoCores) { RESTING_REVIEWS } else { 0 };
+            }
+            (Some(excess), _) => self.excess = Some((excess, reviews)),
         }
-        self.light_reviews = 0;
     }
 
     /// The helpers of the next smaller step.

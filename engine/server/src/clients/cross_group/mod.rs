@@ -16,7 +16,7 @@ use std::time::Duration;
 use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::channels::Rank;
-use redis::cross_group::{ACROSS, StepAction, TransactionId};
+use redis::cross_group::{StepAction, TransactionId};
 use redis::notice::Tuning;
 use redis::{Broadcast, ClusterView, Limits, Ranges};
 use runtime::SocketId;
@@ -24,13 +24,12 @@ use runtime::pulse::Task;
 
 use crate::clients::Clients;
 use crate::clients::bodies::{RequestBody, Requests};
-use crate::clients::connection::Suspension;
 use crate::clients::connection::table::Connections;
 use crate::clients::shared::Shared;
 use crate::transactions::{Company, Coordinator, Item, Link, Output, StepId, Transaction};
 use node::options::budget;
 use node::request::files::ClientId;
-use node::request::{Kind, Outcome, ReplyTo, RequestHead, Retried, Ticket};
+use node::request::{Kind, Outcome, ReplyTo, RequestHead, Ticket};
 use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
 use order::{Next, Order, reply_to};
@@ -230,7 +229,7 @@ impl CrossGroup {
 }
 
 /// Gives an EXEC the slots of its watch, and keeps the writes of a client with NOLOOP apart from those of others.
-fn complete(connections: &Connections, item: &mut Item) {
+pub(super) fn complete(connections: &Connections, item: &mut Item) {
     let Some(client) = connections.find(item.to.socket).map(|index| &connections[index]) else { return };
     if item.kind == Kind::Decide
         && let Some(watch) = client.watches.of_exec(item.to.reply)
@@ -255,65 +254,19 @@ impl Clients {
     }
 
     /// Takes the answer to a step, or to a request that has its place in the order.
-    pub(crate) fn on_ordered_answer(&mut self, mut to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+    pub(crate) fn on_ordered_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
         if let Some(ticket) = StepId::of(to) {
             return match self.cross_group.running.get(&ticket.number) {
                 Some(running) => running.link.hear(ticket, outcome, bytes.into_owned()),
                 None => self.cross_group.coordinator.hear_late(ticket, &bytes),
             };
         }
-        to.is_ordered = false;
-        if outcome == Outcome::Spans
-            && let Some(request) = Retried::decode(&bytes)
+        if !matches!(outcome, Outcome::Spans | Outcome::Outdated)
+            || !self.retry(Ticket { is_ordered: true, ..to }, outcome, &bytes)
         {
-            self.retry(to, request);
-        } else if outcome == Outcome::Outdated
-            && let Some(item) = self.outdated(to, &bytes)
-        {
-            self.cross_group.order.retry(item, None);
-        } else {
-            self.on_answer(to, outcome, bytes);
+            self.on_answer(Ticket { is_ordered: false, ..to }, outcome, bytes);
         }
         self.cross_group.order.on_answer(to.socket, outcome, self.connections.deadline());
-    }
-
-    /// The request in a leader's refusal of its range. `None`: it is none on keys.
-    #[cold]
-    fn outdated(&self, to: Ticket, answer: &[u8]) -> Option<Item> {
-        let Retried { group, kind, version, bytes } = Retried::decode(answer)?;
-        let item = Item::new(to, (group, kind), self.connections.deadline(), bytes.to_vec());
-        let mut item = Item { version, is_behind: true, ..item };
-        complete(&self.connections, &mut item);
-        (kind != Kind::Control && version != RangeVersion::ANY).then_some(item)
-    }
-
-    /// Retries an outdated request that had no place in the order, as with one group. False: it is none on keys.
-    #[cold]
-    pub(crate) fn retry_unordered(&mut self, to: Ticket, answer: &[u8]) -> bool {
-        let Some(item) = self.outdated(to, answer) else { return false };
-        runtime::mark!("range.unordered_comes_back");
-        self.has_groups = true;
-        self.connections.find(to.socket).into_iter().for_each(|index| self.connections[index].outdate());
-        self.cross_group.order.retry_unordered(item);
-        true
-    }
-
-    /// Retries a script that needs other groups, or a request behind it.
-    #[cold]
-    fn retry(&mut self, to: Ticket, Retried { group, kind, version, bytes }: Retried<'_>) {
-        runtime::mark!("spans.taken_back");
-        let staged =
-            self.connections.find(to.socket).and_then(|index| match &self.connections[index].suspended {
-                Some((reply, Suspension::Staging(staging))) if *reply == to.reply && kind == Kind::Decide => {
-                    Some(staging.request())
-                }
-                _ => None,
-            });
-        let way = (if kind == Kind::Decide { ACROSS } else { group }, kind);
-        let item = Item::new(to, way, self.connections.deadline(), staged.unwrap_or(bytes).to_vec());
-        let mut item = Item { version, ..item };
-        complete(&self.connections, &mut item);
-        self.cross_group.order.retry(item, Some(group));
     }
 
     /// Does the work that time makes due.

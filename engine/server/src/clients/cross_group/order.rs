@@ -221,17 +221,11 @@ impl Order {
 
     /// Retries a request, before its [answer](Order::on_answer). `barred` is the group whose route has given it back.
     pub(crate) fn retry(&mut self, item: Item, barred: Option<GroupId>) {
-        let Some(sequence) = self.sequences.get_mut(&item.to.socket) else { return };
+        let sequence = self.sequences.entry(item.to.socket).or_default();
+        self.ready.extend((sequence.open == 0 && sequence.backlog.is_empty()).then_some(item.to.socket));
         sequence.barred.extend(barred.filter(|group| !sequence.barred.contains(group)));
         sequence.backlog.push_back(item);
         sequence.is_unchecked = true;
-    }
-
-    /// Retries a request that had no place in the order.
-    pub(crate) fn retry_unordered(&mut self, item: Item) {
-        let sequence = self.sequences.entry(item.to.socket).or_default();
-        self.ready.extend((sequence.open == 0 && sequence.backlog.is_empty()).then_some(item.to.socket));
-        self.retry(item, None);
     }
 
     /// Has all backlogs checked against new ranges.

@@ -62,7 +62,7 @@ impl Clients {
         reply_to: ReplyTo,
     ) {
         match **what {
-            Broadcast::Clients { .. } if reach.shards => self.queue_cluster_visit(what, reach, reply_to),
+            Broadcast::Clients { .. } if reach.shards => self.queue_cluster_survey(what, reach, reply_to),
             _ => self.begin_broadcast(host, what, reach, reply_to),
         }
     }

@@ -4,4 +4,4 @@ pub(super) mod activity;
 pub(super) mod admin;
 pub(super) mod monitors;
 pub(super) mod pausing;
-pub(super) mod visits;
+pub(super) mod surveys;

@@ -13,53 +13,53 @@ use runtime::SocketId;
 use crate::clients::Clients;
 use crate::clients::front::Message;
 use crate::clients::messaging::broadcasts::Reach;
-use crate::clients::transit::UnderWay;
+use crate::clients::transit::LOOK_INTERVAL;
 
 /// The longest wait for moving connections. It ends before another node gives its question up.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A command about the connections of all shards.
-pub(crate) enum Visit {
+pub(crate) enum Survey {
     /// For this node alone, with the asking connection and the number of its reply.
     Node(ClientsAsk, SocketId, u64),
     Cluster(Arc<Broadcast>, Reach, ReplyTo),
 }
 
-/// The visits that wait, each with the end of its wait.
+/// The surveys that wait, each with the end of its wait.
 #[derive(Default)]
-pub(crate) struct Visits(Vec<(Visit, Time, UnderWay)>);
+pub(crate) struct Surveys(Vec<(Survey, Time)>);
 
 impl Clients {
-    /// Has a visit begin at the end of this turn's dispatch, or soon after.
-    pub(crate) fn queue_visit(&mut self, visit: Visit) {
-        self.visits.0.push((visit, self.connections.now + WAIT_MAX, self.shared.transit.begin_visit()));
+    /// Has a survey begin at the end of this turn's dispatch, or soon after.
+    pub(crate) fn queue_survey(&mut self, survey: Survey) {
+        self.surveys.0.push((survey, self.connections.now + WAIT_MAX));
     }
 
     /// The same for a broadcast.
-    pub(crate) fn queue_cluster_visit(&mut self, what: &Arc<Broadcast>, reach: Reach, reply_to: ReplyTo) {
-        self.queue_visit(Visit::Cluster(Arc::clone(what), reach, reply_to));
+    pub(crate) fn queue_cluster_survey(&mut self, what: &Arc<Broadcast>, reach: Reach, reply_to: ReplyTo) {
+        self.queue_survey(Survey::Cluster(Arc::clone(what), reach, reply_to));
     }
 
     #[inline]
-    pub(crate) fn has_visits(&self) -> bool {
-        !self.visits.0.is_empty()
+    pub(crate) fn has_surveys(&self) -> bool {
+        !self.surveys.0.is_empty()
     }
 
-    /// Begins the visits that wait, unless connections move.
-    pub(crate) fn begin_visits(&mut self, host: &mut Host<'_>) {
+    /// Begins the surveys that wait, unless connections move.
+    pub(crate) fn begin_surveys(&mut self, host: &mut Host<'_>) {
         let now = self.connections.now;
-        if self.visits.0.first().is_some_and(|(_, until, _)| now < *until && self.shared.transit.has_moves())
-        {
+        let Some(&(_, until)) = self.surveys.0.first() else { return };
+        let _under_way = self.shared.transit.begin_survey();
+        if now < until && self.shared.transit.moves() > 0 {
             return host.wake_by(now + LOOK_INTERVAL);
         }
-        for (visit, _, _under_way) in std::mem::take(&mut self.visits.0) {
-            match visit {
-                Visit::Node(ask, socket, reply) => self.ask_shards(host, &ask, socket, reply),
-                Visit::Cluster(what, reach, reply_to) => self.begin_broadcast(host, &what, reach, reply_to),
+        for (survey, _) in std::mem::take(&mut self.surveys.0) {
+            match survey {
+                Survey::Node(ask, socket, reply) => self.ask_shards(host, &ask, socket, reply),
+                Survey::Cluster(what, reach, reply_to) => self.begin_broadcast(host, &what, reach, reply_to),
             }
             host.other_shards()
-                .for_each(|shard| host.send(shard, Message::Visited(self.shared.transit.begin_visit())));
+                .for_each(|shard| host.send(shard, Message::Surveyed(self.shared.transit.begin_survey())));
         }
     }
 

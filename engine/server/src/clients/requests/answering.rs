@@ -6,14 +6,12 @@ use std::cmp::Reverse;
 
 use redis::activity::CommandLog;
 use redis::{Carrying, ClusterView, LongReply};
-use runtime::SocketId;
 
 use crate::clients::Clients;
 use crate::clients::connection::Suspension;
 use crate::clients::connection::errors;
-use crate::clients::connection::speculative::Repetition;
 use node::base::io::Action;
-use node::request::{Form, Kind, Outcome, Purpose, ReplyTo, Ticket};
+use node::request::{Form, Outcome, Purpose, Ticket};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
 use redis::to_proto;
 
@@ -129,18 +127,6 @@ impl Clients {
             self.connections[index].withhold(reply);
         }
         is_withheld
-    }
-
-    /// Asks the groups again for speculative reads, as firm requests.
-    pub(crate) fn repeat(&mut self, socket: SocketId, repetitions: Vec<Repetition>) {
-        for Repetition { reply, group, form, query } in repetitions {
-            self.connections.ask_group(
-                group,
-                Kind::Read,
-                ReplyTo::Client(Ticket::new(socket, reply, Purpose::Whole(form))),
-                query,
-            );
-        }
     }
 
     /// Closes the connections with the most unread bytes until the rest fits the shard's limit. Back-pressure bounds

@@ -13,7 +13,7 @@ use crate::clients::connection::limits;
 use crate::clients::connection::pace::INITIAL_WINDOW;
 use crate::clients::connection::table::request_kind;
 use crate::clients::connection::{Connection, Suspension};
-use crate::clients::operators::visits::Visit;
+use crate::clients::operators::surveys::Survey;
 use crate::clients::suspended::setup;
 use node::request::files::FilesRequest;
 use node::request::{Class, Form, Purpose, ReplyTo, RequestHead, Ticket};
@@ -95,10 +95,11 @@ impl Clients {
             client.is_paused = true;
             return client.rewind(command.end - command.bytes);
         }
-        let is_deep = client.speculative.is_open() || client.replies.len() >= self.reply_limits.firm_requests;
+        let is_deep =
+            client.replies.speculative().is_open() || client.replies.len() >= self.reply_limits.firm_requests;
         let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
             None => false,
-            Some(ReplyClass::Short) if client.speculative.lets_writes_pass() => false,
+            Some(ReplyClass::Short) if client.replies.speculative().lets_writes_pass() => false,
             Some(ReplyClass::Read) if !is_large && client.may_read_speculatively() => true,
             Some(_) => return client.hold(command.end - command.bytes),
         };
@@ -196,7 +197,7 @@ impl Clients {
             Plan::Clients(ask, gather) => {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.replies.begin_gather(reply, gather(usize::from(self.directory.placement.shards)));
-                self.queue_visit(Visit::Node(ask, socket, reply));
+                self.queue_survey(Survey::Node(ask, socket, reply));
             }
             Plan::Wait { replicas, timeout } => {
                 self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)

@@ -1,9 +1,15 @@
 //! The table of one connection's open requests. Their replies leave in the order of its commands, whatever the order of the answers.
 
+mod speculative;
+
 use std::collections::VecDeque;
 
+use node::request::Form;
 use redis::{Gather, LongReply};
 use smallvec::SmallVec;
+
+pub(crate) use self::speculative::SavedRead;
+use self::speculative::SpeculativeReads;
 
 /// The bytes of a reply that waits for earlier ones. Most are short (`+OK`, an integer).
 type Waiting = SmallVec<[u8; 32]>;
@@ -73,6 +79,7 @@ pub(crate) struct ReplyQueue {
     /// Bytes of the answered replies. They count as unread.
     waiting_bytes: usize,
     open_bytes: OpenBytes,
+    speculative: SpeculativeReads,
 }
 
 impl ReplyQueue {
@@ -210,7 +217,7 @@ impl ReplyQueue {
     }
 
     /// Discards the answer of a waiting reply. Returns whether the reply is open: one without bytes stays as it is.
-    pub(crate) fn reopen(&mut self, number: u64) -> bool {
+    fn reopen(&mut self, number: u64) -> bool {
         let Some(pending) = self.find(number) else { return false };
         let bytes = match pending {
             Pending::Open(_) => return true,
@@ -220,6 +227,37 @@ impl ReplyQueue {
         *pending = Pending::Open(Open::default());
         self.waiting_bytes -= bytes;
         true
+    }
+
+    pub(crate) fn speculative(&self) -> &SpeculativeReads {
+        &self.speculative
+    }
+
+    /// Makes an open read speculative, and saves it for a retry.
+    pub(crate) fn speculate(&mut self, number: u64, form: Form, request: &redis::Request<'_>) {
+        self.speculative.push(number, request.group, form, &request.command);
+    }
+
+    /// Notes the answer to a speculative read. Returns whether it counts: if not, the read is retried.
+    pub(crate) fn on_speculative_answer(&mut self, number: u64, is_too_long: bool) -> bool {
+        self.speculative.on_answer(number, is_too_long)
+    }
+
+    /// Forgets the saved reads that need no retry, and opens those again that do.
+    pub(crate) fn settle_reads(&mut self) {
+        if self.speculative.has_reads() {
+            for number in self.speculative.settle(self.first) {
+                self.reopen(number);
+            }
+        }
+    }
+
+    /// Takes the reads to retry among the first `window` replies.
+    pub(crate) fn take_retries(&mut self, window: usize) -> Vec<SavedRead> {
+        let mut reads =
+            Vec::from_iter(std::iter::from_fn(|| self.speculative.next_retry(self.first, window)));
+        reads.retain(|read| self.is_open(read.reply));
+        reads
     }
 
     /// Fills every open reply with `reply`.

@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use node::request::Form;
 use raft::GroupId;
 
-use super::replies::ReplyQueue;
 use redis::Command;
 
 /// A speculative read whose reply has not left.
@@ -22,8 +21,8 @@ struct Read {
     bytes: usize,
 }
 
-/// A read to repeat as a firm request.
-pub(crate) struct Repetition {
+/// A read to retry as a firm request.
+pub(crate) struct SavedRead {
     pub(crate) reply: u64,
     pub(crate) group: GroupId,
     pub(crate) form: Form,
@@ -39,16 +38,25 @@ pub(crate) struct SpeculativeReads {
     start: usize,
     /// Speculative requests without an answer.
     unanswered: usize,
-    /// The reads from this reply number on are to be repeated.
-    repeats_from: Option<u64>,
-    /// Their earlier answers are discarded.
-    has_reopened: bool,
+    stage: Stage,
+}
+
+/// How far the retry after a long answer has come. The number is that of the first reply to retry.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    /// All answers were short.
+    #[default]
+    Short,
+    /// The other answers are awaited.
+    Draining(u64),
+    /// Those behind the long one are discarded, and their reads are sent again.
+    Retrying(u64),
 }
 
 impl SpeculativeReads {
     /// Whether a read may still be repeated, so that no other request may follow.
     pub(crate) fn is_open(&self) -> bool {
-        self.unanswered > 0 || self.is_repeating()
+        self.unanswered > 0 || self.is_retrying()
     }
 
     /// Whether a command with a short reply may go to its group.
@@ -65,11 +73,11 @@ impl SpeculativeReads {
         self.reads.iter().map(|read| read.reply)
     }
 
-    pub(crate) fn is_repeating(&self) -> bool {
-        self.repeats_from.is_some()
+    pub(crate) fn is_retrying(&self) -> bool {
+        self.stage != Stage::Short
     }
 
-    pub(crate) fn push(&mut self, reply: u64, group: GroupId, form: Form, query: &Command<'_>) {
+    pub(super) fn push(&mut self, reply: u64, group: GroupId, form: Form, query: &Command<'_>) {
         let (start, bytes) = (self.bytes.len(), query.encoded_bytes());
         self.bytes.resize(start + bytes, 0);
         query.encode(&mut self.bytes[start..]);
@@ -78,35 +86,34 @@ impl SpeculativeReads {
     }
 
     /// Notes the answer to a speculative request. Returns whether it counts: if not, its read is repeated.
-    pub(crate) fn on_answer(&mut self, reply: u64, is_too_long: bool) -> bool {
+    pub(super) fn on_answer(&mut self, reply: u64, is_too_long: bool) -> bool {
         self.unanswered = self.unanswered.saturating_sub(1);
-        if is_too_long {
-            self.repeats_from = Some(self.repeats_from.map_or(reply, |from| from.min(reply)));
+        let is_behind = matches!(self.stage, Stage::Draining(from) | Stage::Retrying(from) if reply >= from);
+        if is_too_long && !is_behind {
+            self.stage = Stage::Draining(reply);
         }
-        self.repeats_from.is_none_or(|from| reply < from)
+        !is_too_long && !is_behind
     }
 
-    /// Forgets the reads whose replies have left. Once all speculative requests are answered, it discards the answers
-    /// behind a long one: they show an earlier state than its repetition will.
-    pub(crate) fn settle(&mut self, replies: &mut ReplyQueue) {
-        if self.reads.is_empty() {
-            return;
-        }
-        let from = self.repeats_from.filter(|_| self.unanswered == 0);
-        let keeps_from = from.unwrap_or(if self.is_open() { replies.first() } else { u64::MAX });
+    /// Forgets the reads whose replies are before `first`. Once all speculative requests are answered, it returns the replies from a
+    /// long one on. Their answers are void, since they show an earlier state than its retry will.
+    pub(super) fn settle(&mut self, first: u64) -> Vec<u64> {
+        let keeps_from = match self.stage {
+            _ if self.unanswered > 0 => first,
+            Stage::Short => u64::MAX,
+            Stage::Draining(from) | Stage::Retrying(from) => from,
+        };
         while self.reads.front().is_some_and(|read| read.reply < keeps_from) {
             self.pop();
-        }
-        if from.is_some() && !std::mem::replace(&mut self.has_reopened, true) {
-            for read in &self.reads {
-                replies.reopen(read.reply);
-            }
         }
         if self.reads.is_empty() {
             *self = SpeculativeReads::default();
         } else if self.start > self.bytes.len() / 2 {
             self.bytes.drain(..std::mem::take(&mut self.start));
         }
+        let (Stage::Draining(from), 0) = (self.stage, self.unanswered) else { return Vec::new() };
+        self.stage = Stage::Retrying(from);
+        self.replies().collect()
     }
 
     fn pop(&mut self) -> Option<(Read, &[u8])> {
@@ -116,24 +123,18 @@ impl SpeculativeReads {
         Some((read, query))
     }
 
-    /// Takes the next read to repeat, if fewer than `window` replies are before it. The first goes alone, because the
-    /// size of its answer sets the window. [`SpeculativeReads::settle`] comes first.
-    pub(crate) fn next_repetition(&mut self, replies: &ReplyQueue, window: usize) -> Option<Repetition> {
-        let from = self.repeats_from.filter(|_| self.unanswered == 0)?;
-        let window = if replies.first() > from { window } else { 1 };
-        loop {
-            let next = self.reads.front()?.reply;
-            if next >= replies.first() + window as u64 {
-                return None;
-            }
-            let (Read { reply, group, form, .. }, query) = self.pop()?;
-            let repetition = Repetition { reply, group, form, query: query.to_vec() };
-            if self.reads.is_empty() {
-                *self = SpeculativeReads::default();
-            }
-            if replies.is_open(reply) {
-                return Some(repetition);
-            }
+    /// Takes the next read to retry, if it is fewer than `window` replies behind `first`. The long one goes alone, because the
+    /// size of its answer sets the window.
+    pub(super) fn next_retry(&mut self, first: u64, window: usize) -> Option<SavedRead> {
+        let Stage::Retrying(from) = self.stage else { return None };
+        self.reads
+            .front()
+            .filter(|next| next.reply < first + if first > from { window as u64 } else { 1 })?;
+        let (Read { reply, group, form, .. }, query) = self.pop()?;
+        let read = SavedRead { reply, group, form, query: query.to_vec() };
+        if self.reads.is_empty() {
+            *self = SpeculativeReads::default();
         }
+        Some(read)
     }
 }
