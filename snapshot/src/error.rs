@@ -43,7 +43,7 @@ pub enum SnapshotError {
         reason: String,
     },
     /// A sound file of another version of the format.
-    #[error("{}: is of version {found} of the snapshot format; this program reads version {VERSION}", path.display())]
+    #[error("{}: is of version {found} of the snapshot format; this program reads up to version {VERSION}", path.display())]
     Version {
         /// The file.
         path: PathBuf,

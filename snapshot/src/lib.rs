@@ -8,14 +8,14 @@
 //! | `machine` | what a state machine implements to be saved: [`Frozen`], [`CheckEntry`] |
 //! | `folder` | [`Folder`] knows the files of a shard, their users, and which may go |
 //! | `file` | the sorted file: written by [`Builder`], searched by [`SortedFile`], passed through by [`FileStream`] |
-//! | `compaction` | which older files go into a new one, and their [`Merge`] |
+//! | `compaction` | which runs are merged, and the [`Step`]s of a [`Compaction`] |
 //! | `cache` | [`BlockCache`] knows which blocks are resident |
 //! | `store` | [`Store`], the map: a memtable, an immutable memtable and cached rows above the files |
 //! | `loader` | [`Loader`] opens the files of a checkpoint for a store, and loads blocks into the cache |
 //! | `flush` | [`Flush`] writes an immutable memtable to a new file |
 //! | [`transfer`] | moves a file to a peer, within a [`RateLimit`] |
 //!
-//! The shard says when each of these works. Nothing here knows what keys mean, and only [`Map`] is unsafe.
+//! The shard says when each of these works. Nothing here knows what keys mean, and only the mapping of files is unsafe.
 
 mod begun;
 mod cache;
@@ -43,31 +43,38 @@ mod tests;
 pub use cache::blocks::{BlockCache, Load};
 pub use cache::lookups::{Attempts, Lookups, NotYet, PausedLook};
 pub use cache::pager::Pager;
-pub use compaction::merge::Merge;
-pub use compaction::plan::Merges;
+pub use compaction::error::FlushError;
+pub use compaction::merge::{Located, Merge, runs_of};
+pub use compaction::output::{Rest, SLICE_BYTES};
+pub use compaction::policy::{Form, Merges, Reach, pressure_of, room_to_merge, sizes_of};
+pub use compaction::progress::{Compacted, Compaction};
+pub use compaction::step::{Step, Stepped, Terms};
 pub use error::SnapshotError;
 pub use file::block::{Block, Item};
 pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
+pub use file::key_blocks::Brief;
 pub use file::layout::Summary;
 pub use file::reader::{CheckPass, SortedFile};
 pub use file::stream::{Blocks, FileStream, Scan};
-pub use flush::{Flush, FlushError, Flushed, Rest, SMALL_FILE_BYTES};
+pub use flush::{Flush, Flushed, SMALL_FILE_BYTES};
 pub use folder::limits::Limits;
 pub use folder::registry::{FileStatus, Refused, Use};
 pub use folder::{Folder, Guard, OpenReport, Slot};
 pub use format::file::{
-    BLOCK_BYTES, CHUNK_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX, VERSION,
+    BLOCK_BYTES, CHUNK_BYTES, Encoding, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX,
+    VERSION,
 };
-pub use format::manifest::{FILES_MAX, FileReference, MANIFEST_BYTES_MAX, Manifest, ManifestError};
+pub use format::manifest::{
+    FILES_MAX, FileReference, MANIFEST_BYTES_MAX, Manifest, ManifestError, RELEASED_FILES_MAX, Run,
+};
 pub use format::name::{NameError, SnapshotName, Stage};
-pub use loader::{Loader, OpenMode, Pause, SLICE_BYTES};
+pub use format::tombstones::{RangeTombstones, is_deleted};
+pub use loader::{Loader, OpenMode, Pause};
 pub use machine::frozen::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
 pub use machine::panics::caught;
 pub use mmap::Map;
 pub use store::saved::Saved;
-pub use store::{
-    Changes, Ends, Items, Maintenance, Parts, RangeTombstones, Seen, Spot, Spots, Store, ValueMut, is_deleted,
-};
+pub use store::{Changes, Ends, Items, Maintenance, Parts, Seen, Spot, Spots, Store, ValueMut};
 pub use transfer::rate::{RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 
 #[cfg(not(target_endian = "little"))]

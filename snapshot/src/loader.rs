@@ -12,11 +12,15 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use runtime::Disk;
 
+use crate::cache::blocks::Copies;
 use crate::cache::blocks::{BlockCache, Load};
 use crate::cache::open_file::OpenFile;
 use crate::cache::pager::{Bytes, Pager, Pages, Read};
+use crate::compaction::merge::Merge;
+use crate::compaction::output::SLICE_BYTES;
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::Item;
+use crate::file::reader::Section;
 use crate::file::reader::{CheckPass, SortedFile};
 use crate::file::stream::FileStream;
 use crate::folder::Folder;
@@ -29,9 +33,6 @@ use crate::store::saved::Saved;
 /// Lets the shard's turns go first, for up to the given time while they have work. Background work awaits it
 /// between two slices.
 pub type Pause = Rc<dyn Fn(Duration) -> Pin<Box<dyn Future<Output = ()>>>>;
-
-/// The bytes in one slice of background work. With small entries, a slice takes a fraction of a millisecond.
-pub const SLICE_BYTES: usize = 64 << 10;
 
 /// Files that are opened at a time. A join of up to 30 futures polls all of them, which the simulator's pauses need.
 const OPENED_MAX: usize = 30;
@@ -93,21 +94,57 @@ impl<D: Disk> Loader<D> {
         check: CheckEntry,
         mode: OpenMode,
     ) -> Result<Saved, SnapshotError> {
+        let files = files_of(manifest);
         let open = async |reference: &FileReference| {
             if let Some(open) = self.cache.find(reference) {
                 return Ok::<_, SnapshotError>(open);
             }
-            let is_newest = reference.name.id == manifest.id;
-            let open = Rc::new(self.open_file(*reference, check, mode, is_newest).await?);
-            self.cache.add(&open);
-            Ok(open)
+            let open = self.open_file(*reference, check, mode, files.first() == Some(reference)).await?;
+            Ok(self.cache.add(open, !mode.is_whole || self.fits()))
         };
-        let mut files = Vec::new();
-        for some in files_of(manifest).chunks(self.opened_at_once(mode)) {
-            files.extend(try_join_all(some.iter().map(&open)).await?);
+        let mut opened = Vec::new();
+        for some in files.chunks(self.opened_at_once(mode)) {
+            opened.extend(try_join_all(some.iter().map(&open)).await?);
         }
         self.release_evicted().await?;
-        Ok(Saved::new(files, self.cache.lookups().clone()))
+        Ok(Saved::new(opened, self.cache.lookups().clone()))
+    }
+
+    /// Whether the cache can hold all files of the shard.
+    pub fn fits(&self) -> bool {
+        self.folder.plain_bytes() <= self.cache.bytes_max()
+    }
+
+    /// Opens files of a running group. If they do not fit into the cache, it loads only indexes and filters, and so evicts nothing.
+    ///
+    /// # Errors
+    /// As for [`Loader::open`].
+    pub async fn open_new(&self, files: &[FileReference], check: CheckEntry) -> Result<Saved, SnapshotError> {
+        let (mode, mut opened) = (OpenMode { is_whole: self.fits(), rests: false }, Vec::new());
+        for reference in files {
+            if let Some(open) = self.cache.find(reference) {
+                opened.push(open);
+                continue;
+            }
+            let open = self
+                .cache
+                .add(self.open_file(*reference, check, mode, opened.is_empty()).await?, mode.is_whole);
+            if !open.file.has_section(Section::Filters) {
+                let sections = [Section::Index, Section::Filters]
+                    .map(|section| Load::new(Rc::clone(&open), Some(section)));
+                self.load(&sections).await?;
+                self.cache.loaded(&sections);
+            }
+            opened.push(open);
+        }
+        self.release_evicted().await?;
+        Ok(Saved::new(opened, self.cache.lookups().clone()))
+    }
+
+    /// The files of a checkpoint, if all of them are open.
+    pub fn opened(&self, manifest: &Manifest) -> Option<Saved> {
+        let files = manifest.files().map(|file| self.cache.find(file)).collect::<Option<_>>()?;
+        Some(Saved::new(files, self.cache.lookups().clone()))
     }
 
     /// Each step is a job of its own: of many files, the reads of all are under way before the first is waited for.
@@ -160,13 +197,14 @@ impl<D: Disk> Loader<D> {
         let Some(place) = place else { return Ok(file) };
         let verify =
             move |file: &File| place.check(&file.bytes()[place.range()], file.path(), of_items(check));
-        let (file, ()) = self.step(file, (place.range(), Pages::AtOnce), false, verify).await?;
-        file.set_resident(0, &place);
+        let (file, block) = self.step(file, (place.range(), Pages::AtOnce), false, verify).await?;
+        file.set_resident(0, &place, block);
         Ok(file)
     }
 
     async fn load_whole(&self, file: File, check: CheckEntry, rests: bool) -> Result<File, SnapshotError> {
-        let (hurries, fits) = (self.hurries.get(), self.cache.has_room(file.bytes().len() as u64));
+        let is_raw = !file.summary().encoding.compresses();
+        let (hurries, fits) = (self.hurries.get(), is_raw && self.cache.has_room(file.bytes().len() as u64));
         let (bytes, rest) = match (rests, hurries) {
             (true, _) => (VERIFIED_BYTES_RESTING, Duration::ZERO),
             (false, true) => (VERIFIED_BYTES_HURRIED, Duration::ZERO),
@@ -218,9 +256,17 @@ impl<D: Disk> Loader<D> {
     pub async fn load(&self, loads: &[Load]) -> Result<(), SnapshotError> {
         self.release_evicted().await?;
         let (mut reads, mut jobs) = (Vec::new(), Vec::new());
+        // Where the files exceed the cache, the system takes mapped pages back, and a shard would wait for its indexes.
+        let mut room = if loads.iter().all(|load| load.section.is_none()) || self.fits() {
+            0
+        } else {
+            self.cache.room_for_sections()
+        };
         for load in loads {
             let (file, check) = (&load.open.file, load.open.check);
             let section = load.section.map(|section| file.section(section));
+            let copied = section.map(|section| section.range()).filter(|range| range.len() as u64 <= room);
+            room -= copied.as_ref().map_or(0, |range| range.len() as u64);
             let places: Vec<_> = load.blocks.values().copied().collect();
             let ranges =
                 places.iter().map(|place| place.range()).chain(section.map(|section| section.range()));
@@ -228,12 +274,20 @@ impl<D: Disk> Loader<D> {
             let (bytes, path) = (file.bytes().clone(), file.path().to_path_buf());
             jobs.push(move || {
                 section.map_or(Ok(()), |section| section.check(&bytes, &path))?;
-                places.iter().try_for_each(|place| place.check(&bytes[place.range()], &path, of_items(check)))
+                let blocks =
+                    places.iter().map(|place| place.check(&bytes[place.range()], &path, of_items(check)));
+                Ok(Copies {
+                    section: copied.map(|range| bytes[range].into()),
+                    blocks: blocks.collect::<Result<_, _>>()?,
+                })
             });
         }
-        self.pager
-            .run(self.folder.disk(), reads, false, move || jobs.into_iter().try_for_each(|job| job()))
-            .await
+        let copies: Vec<Copies> = self
+            .pager
+            .run(self.folder.disk(), reads, false, move || jobs.into_iter().map(|job| job()).collect())
+            .await?;
+        loads.iter().zip(copies).for_each(|(load, copies)| *load.copies.borrow_mut() = copies);
+        Ok(())
     }
 
     /// Gives the pages of evicted blocks back to the system.
@@ -283,10 +337,40 @@ impl<D: Disk> Loader<D> {
         }
         Ok(())
     }
+
+    /// Hands the newest entry of each key to `take`, in order, with the entry at which its file stands.
+    ///
+    /// # Errors
+    /// As for [`Loader::read_entries`].
+    pub async fn read_merged(
+        &self,
+        manifest: &Manifest,
+        mut take: impl FnMut(Item<'_>, raft::Index) -> Result<(), String>,
+    ) -> Result<(), SnapshotError> {
+        let (mut merge, mut slice_bytes) =
+            (Merge::open(self.folder.disk(), self.folder.located(&manifest.runs), b"").await?, 0);
+        while let Some((item, file)) = merge.peek_with_file().await? {
+            take(item, file).map_err(|reason| SnapshotError::Item {
+                path: self.folder.path(manifest.runs[0][0].name),
+                reason,
+            })?;
+            slice_bytes += item.key.len() + item.value.len();
+            merge.pass();
+            if slice_bytes >= SLICE_BYTES {
+                slice_bytes = 0;
+                (self.pause)(runtime::REST).await;
+            }
+        }
+        Ok(())
+    }
 }
 
-fn files_of(manifest: &Manifest) -> &[FileReference] {
-    if runtime::mutant!("restore.newest_file_only") { &manifest.runs[..1] } else { &manifest.runs }
+fn files_of(manifest: &Manifest) -> Vec<FileReference> {
+    manifest
+        .files()
+        .copied()
+        .take(if runtime::mutant!("restore.newest_file_only") { 1 } else { usize::MAX })
+        .collect()
 }
 
 fn read_of(file: &File, ranges: Vec<Range<usize>>, pages: Pages) -> Read {

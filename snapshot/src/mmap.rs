@@ -1,9 +1,11 @@
-//! Mapping a complete snapshot file: the only unsafe code of this crate.
+//! Mapping a complete snapshot file, or a temporary one that only grows: the only unsafe code of this crate.
 #![expect(unsafe_code, reason = "a mapping is only as safe as the file is still")]
 
+use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::ops::{Deref, Range};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -87,6 +89,11 @@ impl Map {
     pub fn populate(&self, range: Range<usize>) -> io::Result<()> {
         // For pages that are read in random order the system reads none ahead: asked for one by one they would come one by one.
         self.read_ahead(range.clone())?;
+        self.await_pages(range)
+    }
+
+    /// The same for pages that are [on their way](Map::read_ahead).
+    pub(crate) fn await_pages(&self, range: Range<usize>) -> io::Result<()> {
         self.map.advise_range(Advice::PopulateRead, range.start, range.len()).map_err(unreadable)
     }
 
@@ -157,6 +164,57 @@ impl Deref for Map {
 
     fn deref(&self) -> &[u8] {
         &self.map
+    }
+}
+
+/// A [`Spill`] is mapped, and written to the disk, in windows of this size.
+const WINDOW_BYTES: usize = 16 << 20;
+
+/// A file without a name, to which bytes are added and from which they are borrowed.
+pub(crate) struct Spill {
+    file: fs::File,
+    windows: elsa::FrozenVec<Box<memmap2::MmapRaw>>,
+    /// The used part of the last window.
+    filled: Cell<usize>,
+}
+
+/// The place of some bytes in a [`Spill`].
+pub(crate) struct Spilled {
+    window: usize,
+    range: Range<usize>,
+}
+
+impl Spill {
+    pub fn create(dir: &Path) -> io::Result<Spill> {
+        let file =
+            fs::File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(dir)?;
+        Ok(Spill { file, windows: elsa::FrozenVec::new(), filled: Cell::new(WINDOW_BYTES) })
+    }
+
+    /// Adds at most a window of bytes. It may wait for the disk.
+    pub fn push(&self, bytes: &[u8]) -> io::Result<Spilled> {
+        if self.filled.get() + bytes.len() > WINDOW_BYTES {
+            let start = (self.windows.len() * WINDOW_BYTES) as u64;
+            self.file.sync_data()?; // only clean pages can be taken back
+            self.file.set_len(start + WINDOW_BYTES as u64)?;
+            self.windows.push(Box::new(
+                memmap2::MmapOptions::new().offset(start).len(WINDOW_BYTES).map_raw_read_only(&self.file)?,
+            ));
+            self.filled.set(0);
+        }
+        let (window, range) = (self.windows.len() - 1, self.filled.get()..self.filled.get() + bytes.len());
+        self.file.write_all_at(bytes, (window * WINDOW_BYTES + range.start) as u64)?;
+        self.filled.set(range.end);
+        Ok(Spilled { window, range })
+    }
+
+    pub fn get(&self, Spilled { window, range }: &Spilled) -> &[u8] {
+        assert!(
+            range.end <= WINDOW_BYTES && (window + 1, range.end) <= (self.windows.len(), self.filled.get())
+        );
+        // SAFETY: the range is within a window, which is mapped as long as `self` lives. Writes go only behind `filled`, and the
+        // file has no name by which another program could change it.
+        unsafe { std::slice::from_raw_parts(self.windows[*window].as_ptr().add(range.start), range.len()) }
     }
 }
 

@@ -9,9 +9,9 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, grey_scripts, group_state_scripts,
-    limit_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts,
-    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
+    balancing_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts, grey_scripts,
+    group_state_scripts, limit_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts,
+    read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
     wrong_disk_scripts,
 };
 use testkit::needs::size;
@@ -928,4 +928,19 @@ fn an_older_log_of_a_guest_does_not_vote() {
 #[test]
 fn an_old_program_joins_as_a_guest() {
     on_many_seeds(updates::an_old_program_joins_as_a_guest);
+}
+
+#[test]
+fn compactions_outlast_power_cuts() {
+    on_many_seeds(compaction_scripts::compactions_outlast_power_cuts);
+}
+
+#[test]
+fn a_cold_read_holds_up_only_its_connection() {
+    on_many_seeds(compaction_scripts::a_cold_read_holds_up_only_its_connection);
+}
+
+#[test]
+fn reads_pass_slowed_writers() {
+    on_many_seeds(compaction_scripts::reads_pass_slowed_writers);
 }

@@ -21,13 +21,19 @@ pub(super) fn entry(index: u64) -> EntryId {
 
 /// What a file says of who builds it.
 pub(super) fn spec() -> BuildSpec {
-    BuildSpec { store: [1; 16], shard: 0, membership: Vec::new() }
+    BuildSpec { store: [1; 16], shard: 0, membership: Vec::new(), encoding: snapshot::Encoding::Raw }
 }
 
 /// The snapshot of these files, newest first.
 pub(super) fn manifest(runs: &[FileReference]) -> Manifest {
     let id = runs.first().map_or(entry(0), |newest| newest.name.id);
-    Manifest { group: GROUP, id, membership: Vec::new(), runs: runs.to_vec(), dead_bytes: 0 }
+    Manifest {
+        group: GROUP,
+        id,
+        membership: Vec::new(),
+        runs: runs.iter().map(|file| vec![*file]).collect(),
+        dead_bytes: 0,
+    }
 }
 
 /// The folder in `dir` that keeps the files of `live`.

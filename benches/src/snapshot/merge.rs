@@ -44,11 +44,15 @@ impl Copied {
 
 /// Moves all items of the files into a new one.
 async fn merge(context: Context, sources: Vec<PathBuf>, slot: Slot<RealDisk>) -> anyhow::Result<Finished> {
-    let mut scans = Vec::new();
+    let mut runs = Vec::new();
     for path in &sources {
-        scans.push(FileStream::open(&context.disk(), path).await?.scan().await?);
+        let name = path.file_stem().unwrap_or_default().to_string_lossy().parse()?;
+        runs.push(vec![(
+            path.clone(),
+            FileStream::open(&context.disk(), path).await?.summary().reference(name),
+        )]);
     }
-    let mut older = Merge::new(scans).await?;
+    let mut older = Merge::open(&context.disk(), runs, b"").await?;
     let mut builder = Builder::create(slot, files::spec()).await?;
     let mut slice_bytes = 0;
     while let Some(item) = older.peek().await? {

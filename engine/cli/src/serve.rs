@@ -77,6 +77,7 @@ pub(super) fn run_as_told(args: &ServeArgs, beside: &Beside) -> Result<(), Failu
     let ending = Ending::new(args.until_stdin_closes).map_err(Failure::failed)?;
     runtime::end_on_sigbus(Exit::FatalIo as i32).map_err(Failure::failed)?;
     runtime::raise_descriptor_limit();
+    runtime::spare_small_memory();
     let engine = start(args, &options)?;
     output::print(ready_line(&options, &engine)?)?;
     service_manager::report_during(&engine, || ending.wait()).map_err(Failure::failed)?;

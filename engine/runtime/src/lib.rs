@@ -57,9 +57,10 @@ pub use disk::{Disk, File, ReadDisk, ReadFile, RealDisk, RealFile, SyncMode, is_
 pub use host::{
     CoreLoad, CoreMeter, DirLock, HostReport, Limits, LockError, MeteredThread, StartError, Usage,
     allowed_cpus, bind, check_host, lock_dir, memory_available, prefer_cpus_of_disk, raise_descriptor_limit,
-    share_dir,
+    share_dir, spare_small_memory,
 };
 pub use ring::{Event, KEEPALIVE, Ring};
+pub use shard::worker::BLOCKING_THREADS;
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};
 pub use sys::{
     BLOCK_BYTES, Buffer, BufferMut, ListenerId, MappedBytes, MapsLarge, Part, ReceivedBuffer, SocketId,

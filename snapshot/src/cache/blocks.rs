@@ -2,27 +2,33 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-use raft::GroupId;
-
-use super::lookups::{Lookups, ROUND_BYTES_MAX};
-use super::open_file::OpenFile;
-use super::pager::Bytes;
-use crate::file::block_states::BlockPlace;
+use crate::cache::lookups::{Lookups, ROUND_BYTES_MAX};
+use crate::cache::open_file::OpenFile;
+use crate::cache::pager::Bytes;
+use crate::file::block_states::COPY_WEIGHT;
+use crate::file::block_states::{BlockPlace, Decompressed};
 use crate::file::reader::Section;
 use crate::format::manifest::FileReference;
+use crate::format::name::SnapshotName;
+
+/// A missing index brings along the indexes of other files of its group, up to this size: a lookup asks one file after the other.
+const FURTHER_INDEX_BYTES_MAX: usize = 4 << 20;
 
 type Ranges = Vec<Range<usize>>;
 
 /// The block cache of one shard, over the open files of all its groups.
 pub struct BlockCache {
-    files: RefCell<Vec<CachedFile>>,
+    files: RefCell<BTreeMap<SnapshotName, CachedFile>>,
     /// What is resident at most, beside one round.
-    bytes_max: u64,
-    /// The clock's hand: a file's place, and a block of it.
-    hand: Cell<(usize, usize)>,
+    bytes_max: Cell<u64>,
+    /// What is resident, with the files that were closed since the last count.
+    held_bytes: Cell<u64>,
+    /// The clock's hand: a file, and a block of it.
+    hand: Cell<Option<(SnapshotName, usize)>>,
     /// Every block was verified once since the start.
     is_scrubbed: Cell<bool>,
     /// Evicted blocks whose pages are still in the address space.
@@ -38,12 +44,6 @@ struct CachedFile {
     was_read: Cell<bool>,
 }
 
-impl CachedFile {
-    fn is(&self, open: &Rc<OpenFile>) -> bool {
-        self.open.as_ptr() == Rc::as_ptr(open)
-    }
-}
-
 /// What one round loads of one file.
 pub struct Load {
     pub(crate) open: Rc<OpenFile>,
@@ -51,11 +51,20 @@ pub struct Load {
     pub(crate) section: Option<Section>,
     pub(crate) blocks: BTreeMap<usize, BlockPlace>,
     is_kept: bool,
+    /// What the loader has made of the section and of each block.
+    pub(crate) copies: RefCell<Copies>,
+}
+
+/// What is read from memory of its own, and not from the file's mapping.
+#[derive(Default)]
+pub(crate) struct Copies {
+    pub section: Option<Box<[u8]>>,
+    pub blocks: Vec<Decompressed>,
 }
 
 impl Load {
-    fn new(open: Rc<OpenFile>, section: Option<Section>) -> Load {
-        Load { open, section, blocks: BTreeMap::new(), is_kept: true }
+    pub(crate) fn new(open: Rc<OpenFile>, section: Option<Section>) -> Load {
+        Load { open, section, blocks: BTreeMap::new(), is_kept: true, copies: RefCell::default() }
     }
 
     /// False: the blocks are only verified, as there is no room for them.
@@ -68,9 +77,9 @@ impl Load {
         self.blocks.len() as u64
     }
 
-    /// Their bytes.
+    /// What they count for in the cache.
     pub fn bytes(&self) -> u64 {
-        self.blocks.values().map(|place| place.range().len() as u64).sum()
+        self.blocks.values().map(BlockPlace::charge).sum()
     }
 }
 
@@ -78,7 +87,8 @@ impl BlockCache {
     pub(crate) fn new(bytes_max: u64) -> BlockCache {
         BlockCache {
             files: RefCell::default(),
-            bytes_max,
+            bytes_max: bytes_max.into(),
+            held_bytes: Cell::new(0),
             hand: Cell::default(),
             is_scrubbed: Cell::new(true),
             evicted: RefCell::default(),
@@ -91,67 +101,87 @@ impl BlockCache {
         &self.lookups
     }
 
-    /// A file that is open already. Checkpoints of a group share their older files.
-    pub(crate) fn find(&self, reference: &FileReference) -> Option<Rc<OpenFile>> {
-        self.files.borrow_mut().retain(|file| file.open.strong_count() > 0);
-        self.all().into_iter().find(|open| open.reference == *reference)
+    /// Its limit.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max.get()
     }
 
-    pub(crate) fn add(&self, open: &Rc<OpenFile>) {
-        let scrubbed_to = Cell::new(if open.is_resident() { usize::MAX } else { 0 });
-        let file = CachedFile { open: Rc::downgrade(open), scrubbed_to, was_read: Cell::new(false) };
-        self.files.borrow_mut().push(file);
-        self.make_room(0);
-        if !open.is_resident() {
-            self.lookups.set_may_miss(true);
-            self.is_scrubbed.set(false);
+    /// Changes the limit, and evicts what exceeds a lower one.
+    pub fn set_bytes_max(&self, bytes: u64) {
+        self.lookups.set_cache_bytes(bytes);
+        if self.bytes_max.replace(bytes) > bytes && self.bytes() > bytes {
+            self.make_room(0);
         }
     }
 
-    fn all(&self) -> Vec<Rc<OpenFile>> {
-        self.files.borrow().iter().filter_map(|file| file.open.upgrade()).collect()
+    /// A file that is open already. Checkpoints of a group share their older files.
+    pub(crate) fn find(&self, reference: &FileReference) -> Option<Rc<OpenFile>> {
+        self.files.borrow().get(&reference.name)?.open.upgrade()
     }
 
-    /// What is resident.
+    /// Adds a file, unless another job has opened it meanwhile. With `needs_scrub` its missing blocks are loaded in the background.
+    pub(crate) fn add(&self, open: OpenFile, needs_scrub: bool) -> Rc<OpenFile> {
+        if let Some(known) = self.find(&open.reference) {
+            return known;
+        }
+        let (needs_scrub, open) = (needs_scrub && !open.is_resident(), Rc::new(open));
+        let scrubbed_to = Cell::new(if needs_scrub { 0 } else { usize::MAX });
+        let file = CachedFile { open: Rc::downgrade(&open), scrubbed_to, was_read: Cell::new(false) };
+        self.files.borrow_mut().insert(open.reference.name, file);
+        self.is_scrubbed.set(self.is_scrubbed() && !needs_scrub);
+        self.lookups.set_may_miss(self.lookups.may_miss() || !open.is_resident());
+        if open.held_bytes() > 0 && !self.has_room(0) {
+            self.make_room(0);
+        }
+        open
+    }
+
+    fn all(&self) -> Vec<Rc<OpenFile>> {
+        self.files.borrow().values().filter_map(|file| file.open.upgrade()).collect()
+    }
+
+    /// Counts what is resident: blocks, and copies of indexes and filters.
     pub fn bytes(&self) -> u64 {
-        let files = self.files.borrow();
-        files.iter().filter_map(|file| file.open.upgrade()).map(|open| open.file.blocks.bytes()).sum()
+        let mut bytes = 0;
+        self.files
+            .borrow_mut()
+            .retain(|_, file| file.open.upgrade().inspect(|open| bytes += open.held_bytes()).is_some());
+        self.held_bytes.set(bytes);
+        bytes
     }
 
     /// Whether so many bytes more fit without an eviction.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        self.bytes().saturating_add(bytes) <= self.bytes_max
+        self.bytes().saturating_add(bytes) <= self.bytes_max()
+    }
+
+    /// The room for further copies of indexes and filters. They are never evicted, so they get half of the cache.
+    pub(crate) fn room_for_sections(&self) -> u64 {
+        (self.bytes_max() / 2 / COPY_WEIGHT as u64)
+            .saturating_sub(self.all().iter().map(|open| open.file.copied_bytes()).sum())
     }
 
     /// Evicts blocks until `bytes` more have room, or none is left.
     fn make_room(&self, bytes: u64) {
-        let held = self.bytes();
-        let mut surplus = held.saturating_add(bytes).saturating_sub(self.bytes_max).min(held);
-        if surplus == 0 {
-            return;
-        }
-        let files = self.all();
-        let (mut file, mut block) = self.hand.get();
-        // Each block is passed twice at most, and those behind the hand in a third round: once to take its mark off.
-        for _ in 0..3 * files.len() + 1 {
-            let Some(open) = files.get(file) else {
-                (file, block) = (0, 0);
-                continue;
-            };
-            let mut ranges = Vec::new();
-            let (evicted, next) = open.file.evict_blocks(block, surplus, &mut ranges);
-            surplus = surplus.saturating_sub(evicted);
+        let surplus = || self.held_bytes.get().saturating_add(bytes).saturating_sub(self.bytes_max());
+        let (files, hand) = (self.files.borrow(), self.hand.get());
+        // Each block is passed twice at most, and those behind the hand a third time: once to take its mark off.
+        let behind = files.range((hand.map_or(Unbounded, |(name, _)| Included(name)), Unbounded));
+        for (name, file) in behind.chain(&*files).chain(&*files).take_while(|_| surplus() > 0) {
+            let Some(open) = file.open.upgrade() else { continue };
+            let (mut ranges, from) =
+                (Vec::new(), self.hand.take().filter(|(at, _)| at == name).map_or(0, |(_, block)| block));
+            let (evicted, next) = open.file.evict_blocks(from, surplus(), &mut ranges);
+            self.held_bytes.update(|held| held.saturating_sub(evicted));
             if evicted > 0 {
                 runtime::mark!("cache.evicted");
                 self.lookups.set_may_miss(true);
-                self.evicted.borrow_mut().push((Rc::downgrade(open), ranges));
+                self.evicted
+                    .borrow_mut()
+                    .extend((!ranges.is_empty()).then(|| (Rc::downgrade(&open), ranges)));
             }
-            (file, block) = next.map_or((file + 1, 0), |block| (file, block));
-            if surplus == 0 {
-                break;
-            }
+            self.hand.set((next.is_some() || surplus() == 0).then_some((*name, next.unwrap_or(usize::MAX))));
         }
-        self.hand.set((file, block));
     }
 
     /// What was evicted since the last call.
@@ -162,43 +192,52 @@ impl BlockCache {
 
     /// The blocks that lookups have missed and that are still missing, as many as fit one round.
     pub fn take_wanted(&self) -> Vec<Load> {
-        let (mut loads, mut bytes): (Vec<Load>, u64) = (Vec::new(), 0);
+        let (mut loads, mut bytes) = (BTreeMap::<SnapshotName, Load>::new(), 0);
         for (open, block) in self.lookups.take_wanted() {
             let Some(open) = open.upgrade() else { continue };
-            let at = loads.iter().position(|load| Rc::ptr_eq(&load.open, &open));
+            let name = open.reference.name;
             if !open.file.has_section(Section::Index) {
-                if at.is_none() {
-                    loads.extend(self.missing_indexes(open.reference.name.group));
+                if !loads.contains_key(&name) {
+                    let files = self.further_indexes(&open).into_iter().chain([open]);
+                    loads.extend(
+                        files.map(|open| (open.reference.name, Load::new(open, Some(Section::Index)))),
+                    );
                 }
                 continue;
             }
             let Ok(Some(place)) = open.file.place(block) else { continue };
-            if open.file.blocks.has(block) || at.is_some_and(|at| loads[at].blocks.contains_key(&block)) {
+            if open.file.blocks.has(block)
+                || loads.get(&name).is_some_and(|load| load.blocks.contains_key(&block))
+            {
                 continue;
             }
-            bytes += place.range().len() as u64;
+            bytes += place.charge();
             if bytes > ROUND_BYTES_MAX {
                 break;
             }
-            let at = at.unwrap_or_else(|| {
+            let load = loads.entry(name).or_insert_with(|| {
                 // Filters come with a file's second round: they would be most of what a first answer waits for.
-                let was_read =
-                    || self.files.borrow().iter().any(|file| file.is(&open) && file.was_read.get());
-                let lacks_filters = !open.file.has_section(Section::Filters) && was_read();
-                loads.push(Load::new(open, lacks_filters.then_some(Section::Filters)));
-                loads.len() - 1
+                let lacks_filters = !open.file.has_section(Section::Filters)
+                    && self.files.borrow().get(&name).is_some_and(|file| file.was_read.get());
+                Load::new(open, lacks_filters.then_some(Section::Filters))
             });
-            loads[at].blocks.insert(block, place);
+            load.blocks.insert(block, place);
         }
-        loads
+        loads.into_values().collect()
     }
 
-    /// The indexes of a group's files come together: a lookup asks one file after the other.
-    fn missing_indexes(&self, group: GroupId) -> impl Iterator<Item = Load> {
-        let files = self.all().into_iter().filter(move |open| open.reference.name.group == group);
-        files
-            .filter(|open| !open.file.has_section(Section::Index))
-            .map(|open| Load::new(open, Some(Section::Index)))
+    /// Files of the same group whose indexes are missing too, the newest first.
+    fn further_indexes(&self, missed: &OpenFile) -> Vec<Rc<OpenFile>> {
+        let (group, mut bytes) = (missed.reference.name.group, 0);
+        let files = self
+            .all()
+            .into_iter()
+            .rev()
+            .filter(|open| open.reference.name.group == group && !open.file.has_section(Section::Index));
+        Vec::from_iter(files.take_while(|open| {
+            bytes += open.file.section(Section::Index).range().len();
+            bytes <= FURTHER_INDEX_BYTES_MAX
+        }))
     }
 
     /// Whether every block was verified once since the start.
@@ -217,8 +256,8 @@ impl BlockCache {
             }
         }
         // The last eighth is left to requests.
-        let room = (self.bytes_max - self.bytes_max / 8).saturating_sub(self.bytes());
-        for file in &*self.files.borrow() {
+        let room = (self.bytes_max() - self.bytes_max() / 8).saturating_sub(self.held_bytes.get());
+        for file in self.files.borrow().values().rev() {
             let Some(open) = file.open.upgrade() else { continue };
             let (mut load, mut load_bytes, mut from) = (Load::new(open, None), 0, file.scrubbed_to.get());
             while load_bytes < bytes
@@ -226,7 +265,7 @@ impl BlockCache {
                 && let Ok(Some(place)) = load.open.file.place(block)
             {
                 load.blocks.insert(block, place);
-                (load_bytes, from) = (load_bytes + place.range().len() as u64, block + 1);
+                (load_bytes, from) = (load_bytes + place.charge(), block + 1);
             }
             if load_bytes > 0 {
                 load.is_kept = load_bytes <= room;
@@ -242,23 +281,37 @@ impl BlockCache {
     /// A round was read and verified. The blocks that are kept are resident now.
     pub fn loaded(&self, loads: &[Load]) {
         // Room is made first, or two requests that need much would evict each other's round for ever.
-        self.make_room(loads.iter().filter(|load| load.is_kept).map(Load::bytes).sum());
+        if let bytes @ 1.. = loads.iter().filter(|load| load.is_kept).map(Load::bytes).sum() {
+            self.make_room(bytes);
+        }
         let files = self.files.borrow();
-        for Load { open, section, blocks, is_kept } in loads {
-            let Some(file) = files.iter().find(|file| file.is(open)) else { continue };
+        for Load { open, section, blocks, is_kept, copies } in loads {
+            let (Some(file), copies, before) =
+                (files.get(&open.reference.name), copies.take(), open.held_bytes())
+            else {
+                continue;
+            };
             if let Some(section) = *section {
                 runtime::mark!("cache.index_loaded", matches!(section, Section::Index));
                 runtime::mark!("cache.filters_loaded", matches!(section, Section::Filters));
-                open.file.set_section_resident(section);
+                open.file.set_section_resident(section, copies.section);
             }
             if *is_kept {
-                blocks.iter().for_each(|(block, place)| open.file.set_resident(*block, place));
+                blocks
+                    .iter()
+                    .zip(copies.blocks)
+                    .for_each(|((block, place), copy)| open.file.set_resident(*block, place, copy));
                 file.was_read.set(file.was_read.get() || !blocks.is_empty());
+                self.held_bytes.update(|held| held + open.held_bytes() - before);
                 continue;
             }
             runtime::mark!("cache.only_verified");
-            let ranges = blocks.values().map(BlockPlace::range).collect();
-            self.evicted.borrow_mut().push((Rc::downgrade(open), ranges));
+            let unused = blocks
+                .iter()
+                .filter(|(block, place)| !place.entry.is_compressed() && !open.file.blocks.has(**block));
+            self.evicted
+                .borrow_mut()
+                .push((Rc::downgrade(open), unused.map(|(_, place)| place.range()).collect()));
             file.scrubbed_to.set(blocks.last_key_value().map_or(0, |(block, _)| block + 1));
         }
     }

@@ -47,7 +47,9 @@ pub struct Lookups(Rc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     /// A request that needs more would evict its own blocks.
-    request_bytes_max: u64,
+    request_bytes_max: Cell<u64>,
+    /// The lookups of single keys that have come down to the files, and those of them that have missed a block.
+    counts: Cell<[u64; 2]>,
     /// Not all blocks of all files are resident.
     may_miss: Cell<bool>,
     /// Only resident blocks are read, and a walk that misses wants at least so many.
@@ -88,10 +90,23 @@ fn silence_void_panics() {
 
 impl Lookups {
     pub(super) fn new(cache_bytes_max: u64) -> Lookups {
-        Lookups(Rc::new(Inner {
-            request_bytes_max: REQUEST_BYTES_MAX.min(cache_bytes_max / 2),
-            ..Inner::default()
-        }))
+        let lookups = Lookups::default();
+        lookups.set_cache_bytes(cache_bytes_max);
+        lookups
+    }
+
+    pub(super) fn set_cache_bytes(&self, bytes: u64) {
+        self.0.request_bytes_max.set(REQUEST_BYTES_MAX.min(bytes / 2));
+    }
+
+    pub(crate) fn count(&self, has_missed: bool) {
+        self.0.counts.update(|[all, missed]| [all + 1, missed + u64::from(has_missed)]);
+    }
+
+    /// The lookups of single keys in files that have found their blocks resident at once, and the others. Each of those runs again.
+    pub fn hits_and_misses(&self) -> (u64, u64) {
+        let [all, missed] = self.0.counts.get();
+        (all.saturating_sub(2 * missed), missed)
     }
 
     /// Runs `look` on resident blocks only. A walk that misses wants at least `ahead_blocks`.
@@ -163,7 +178,7 @@ impl Lookups {
         look: impl FnOnce() -> Option<R>,
     ) -> Result<Option<R>, NotYet> {
         let Attempts { rounds, bytes } = std::mem::take(attempts);
-        if rounds >= if bytes > self.0.request_bytes_max { ROUNDS_MIN } else { ROUNDS_MAX } {
+        if rounds >= if bytes > self.0.request_bytes_max.get() { ROUNDS_MIN } else { ROUNDS_MAX } {
             return Ok(self.noting(look).0);
         }
         self.probe(ahead_blocks, look).inspect_err(|_| {
@@ -283,11 +298,12 @@ impl Lookups {
                 .then(|| open.file.place(block).ok())
                 .flatten()
                 .flatten();
-            let block_bytes = place.map_or(0, |place| place.range().len()).max(BLOCK_BYTES) as u64;
+            let block_bytes = place.map_or(0, |place| place.charge()).max(BLOCK_BYTES as u64);
             wanted.borrow_mut().push((Rc::downgrade(&open), block));
             wanted_bytes.set(wanted_bytes.get() + block_bytes);
             missed_bytes.set(missed_bytes.get() + block_bytes);
-            bytes = bytes.saturating_sub(block_bytes);
+            bytes = bytes
+                .saturating_sub(place.map_or(0, |place| place.entry.plain_bytes()).max(BLOCK_BYTES) as u64);
             block = if descending { block.wrapping_sub(1) } else { block + 1 };
             if place.is_none() || bytes == 0 || block >= open.file.blocks.len() {
                 break;

@@ -7,9 +7,11 @@ use raft::Index;
 
 use super::pager::Bytes;
 use crate::error::SnapshotError;
+use crate::file::block_states::COPY_WEIGHT;
 use crate::file::reader::{Section, SortedFile};
 use crate::folder::Guard;
 use crate::format::manifest::FileReference;
+use crate::format::tombstones::Span;
 use crate::machine::frozen::CheckEntry;
 
 /// An open file. It is not deleted while this lives.
@@ -26,6 +28,31 @@ impl OpenFile {
     /// The entry that it stands at.
     pub fn index(&self) -> Index {
         self.reference.name.id.index
+    }
+
+    /// Its first key. An empty file has the empty one.
+    pub fn first_key(&self) -> &[u8] {
+        self.file.summary().first_key.as_deref().unwrap_or_default()
+    }
+
+    pub fn last_key(&self) -> &[u8] {
+        self.file.summary().last_key.as_deref().unwrap_or_default()
+    }
+
+    /// What it has in the cache.
+    pub fn held_bytes(&self) -> u64 {
+        self.file.blocks.bytes() + self.file.copied_bytes() * COPY_WEIGHT as u64
+    }
+
+    /// About how many plain bytes the keys of a span take. Without the index only a whole file counts.
+    pub fn bytes_within(&self, (start, end): Span<'_>) -> u64 {
+        let FileReference { bytes, plain_bytes, .. } = self.reference;
+        if start <= self.first_key() && end.is_none_or(|end| self.last_key() < end) {
+            return plain_bytes;
+        }
+        let part = u128::from(self.file.bytes_between(start, end)) * u128::from(plain_bytes)
+            / u128::from(bytes.max(1));
+        u64::try_from(part).unwrap_or(plain_bytes)
     }
 
     /// Whether no lookup in it misses.

@@ -93,14 +93,16 @@ pub(crate) struct Read {
 impl Read {
     /// The ranges, with neighbours joined.
     fn joined(&self) -> impl Iterator<Item = Range<usize>> {
-        let joined = self.ranges.chunk_by(|one, next| one.end.next_multiple_of(PAGE_BYTES) == next.start);
+        let joined = self
+            .ranges
+            .chunk_by(|one, next| (one.end..=one.end.next_multiple_of(PAGE_BYTES)).contains(&next.start));
         joined.map(|some| some[0].start..some[some.len() - 1].end)
     }
 
     fn populate(&self) -> io::Result<()> {
         let Some(map) = self.bytes.map() else { return Ok(()) };
         self.joined().try_for_each(|range| match self.pages {
-            Pages::AtOnce => map.populate(range),
+            Pages::AtOnce => map.await_pages(range),
             Pages::Huge => map.populate_for_long(range),
             Pages::Gently => (range.clone().step_by(GENTLE_READ_BYTES))
                 .try_for_each(|start| map.populate(start..range.end.min(start + GENTLE_READ_BYTES))),

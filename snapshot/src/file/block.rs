@@ -16,7 +16,7 @@ pub struct Item<'a> {
     pub value: &'a [u8],
 }
 
-/// The payload of a data block whose shape, and checksum unless it was checked before, is proven.
+/// The payload of a data block whose shape is proven.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
     /// Where each item begins in the payload, two bytes each.
@@ -29,23 +29,16 @@ pub struct Block<'a> {
     payload_offset: u64,
 }
 
-/// Whether a block's checksum is to be computed or was found right before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
-    Check,
-    CheckedBefore,
-}
-
 impl<'a> Block<'a> {
-    /// Decodes the block that `entry` of the index points at; `bytes` are exactly its bytes.
-    pub(crate) fn decode(bytes: &'a [u8], entry: &IndexEntry, trust: Trust) -> Result<Block<'a>, Damage> {
-        Block::decode_at_zero(bytes, entry, trust).map_err(|damage| damage.shift(entry.block_offset))
+    /// Decodes the block that `entry` of the index points at; `bytes` are its verified and decompressed bytes.
+    pub(crate) fn decode(bytes: &'a [u8], entry: &IndexEntry) -> Result<Block<'a>, Damage> {
+        Block::decode_at_zero(bytes, entry).map_err(|damage| damage.shift(entry.block_offset))
     }
 
-    fn decode_at_zero(bytes: &'a [u8], entry: &IndexEntry, trust: Trust) -> Result<Block<'a>, Damage> {
+    fn decode_at_zero(bytes: &'a [u8], entry: &IndexEntry) -> Result<Block<'a>, Damage> {
         // Where things are follows from the index, which is at hand: what is in the block is loaded at once, and the header, which
         // must agree, is not waited for.
-        let items = usize::try_from(entry.items).unwrap_or(usize::MAX);
+        let items = usize::from(entry.items);
         let directory_bytes = items.saturating_mul(DIRECTORY_ITEM_BYTES);
         let frame_bytes = directory_bytes.saturating_add(BLOCK_HEADER_BYTES + BLOCK_TRAILER_BYTES);
         let payload_bytes = bytes.len().checked_sub(frame_bytes);
@@ -55,16 +48,16 @@ impl<'a> Block<'a> {
         let header: BlockHeader = read_pod(bytes).expect("more bytes than its header and trailer have");
         let is_its = usize::try_from(header.payload_bytes) == Ok(payload_bytes);
         ensure(is_its, 0, "the block's length is not the one in the index")?;
-        ensure(header.items == entry.items, 4, "the block's count of items is not the one in the index")?;
-        let (covered, trailer) = bytes.split_at(bytes.len() - BLOCK_TRAILER_BYTES);
-        if trust == Trust::Check && !runtime::mutant!("snapshot.block_unverified") {
-            let checksum: u32 = read_pod(trailer).expect("split off as four bytes");
-            ensure(checksum == crc32fast::hash(covered), 0, "the block's checksum does not match")?;
-        }
+        ensure(
+            header.items == u32::from(entry.items),
+            4,
+            "the block's count of items is not the one in the index",
+        )?;
+        let covered = &bytes[..bytes.len() - BLOCK_TRAILER_BYTES];
         let (directory, payload) = covered[BLOCK_HEADER_BYTES..].split_at(directory_bytes);
         let (offsets, tags) = directory.split_at(items * 2);
         let payload_offset = entry.block_offset + (BLOCK_HEADER_BYTES + directory_bytes) as u64;
-        Ok(Block { offsets, tags, payload, items: entry.items, payload_offset })
+        Ok(Block { offsets, tags, payload, items: entry.items.into(), payload_offset })
     }
 
     /// How many items it holds, at least one.
@@ -81,10 +74,23 @@ impl<'a> Block<'a> {
         Items { rest: self.payload, left: self.items, offset: self.payload_offset }
     }
 
+    /// The items with a key of at least `key`.
+    pub(crate) fn items_from(&self, key: &[u8]) -> Result<Items<'a>, Damage> {
+        let (mut low, mut high) = (0, self.items);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.items_at(middle as usize)?.decode()?.key < key { low = middle + 1 } else { high = middle }
+        }
+        if low == self.items {
+            return Ok(Items { rest: &[], left: 0, offset: self.payload_offset });
+        }
+        Ok(Items { left: self.items - low, ..self.items_at(low as usize)? })
+    }
+
     /// The first item with exactly this key, which has this hash.
     pub(crate) fn find(&self, key: &[u8], hash: u64) -> Result<Option<Item<'a>>, Damage> {
         for number in memchr::memchr_iter(tag(hash), self.tags) {
-            let item = self.item(number)?;
+            let item = self.items_at(number)?.decode()?;
             if item.key == key {
                 return Ok(Some(item));
             }
@@ -92,13 +98,12 @@ impl<'a> Block<'a> {
         Ok(None)
     }
 
-    /// Item `number`, below `len`.
-    fn item(&self, number: usize) -> Result<Item<'a>, Damage> {
+    /// The payload from item `number` on, which is below `len`.
+    fn items_at(&self, number: usize) -> Result<Items<'a>, Damage> {
         let offset: u16 = read_pod(&self.offsets[2 * number..]).expect("two bytes for each item");
         let rest = self.payload.get(usize::from(offset)..);
         let rest = rest.ok_or(Damage::new(self.payload_offset, "an item's offset is out of its block"))?;
-        let mut items = Items { rest, left: 1, offset: self.payload_offset + u64::from(offset) };
-        items.decode()
+        Ok(Items { rest, left: 1, offset: self.payload_offset + u64::from(offset) })
     }
 
     /// Proves what lookups count on: that the directory names each item, and its hash.

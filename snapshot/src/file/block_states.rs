@@ -2,14 +2,29 @@
 //! back all the same when it runs short; as those that are read often are the last it takes, a reader that keeps its count
 //! below what the system can spare does not meet that.
 
+use std::borrow::Cow;
 use std::cell::Cell;
+use std::cell::RefCell;
 use std::ops::{Deref, Range};
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::error::SnapshotError;
-use crate::file::block::{Block, Item, Trust};
+use crate::file::block::{Block, Item};
+use crate::file::compression;
 use crate::file::reader::{Section, SortedFile, block_range};
 use crate::format::file::IndexEntry;
+
+/// A decompressed block, or the copy of an index, counts as this multiple of its size: the system cannot take its memory back.
+pub(crate) const COPY_WEIGHT: usize = 3;
+
+/// What a block counts for in the cache.
+fn charge_of(entry: &IndexEntry) -> usize {
+    entry.plain_bytes() * if entry.is_compressed() { COPY_WEIGHT } else { 1 }
+}
+
+/// The raw form of a compressed block. A raw block is read from its file.
+pub(crate) type Decompressed = Option<Arc<[u8]>>;
 
 /// What is known of one block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,12 +43,18 @@ pub(crate) struct BlockStates {
     states: Box<[Cell<State>]>,
     missing: Cell<usize>,
     bytes: Cell<u64>,
+    decompressed: RefCell<foldhash::HashMap<usize, Arc<[u8]>>>,
 }
 
 impl BlockStates {
     pub fn new(blocks: usize) -> BlockStates {
         let states = vec![Cell::new(State::Missing); blocks].into();
-        BlockStates { states, missing: Cell::new(blocks), bytes: Cell::new(0) }
+        BlockStates {
+            states,
+            missing: Cell::new(blocks),
+            bytes: Cell::new(0),
+            decompressed: RefCell::default(),
+        }
     }
 
     /// How many blocks there are.
@@ -56,17 +77,21 @@ impl BlockStates {
         self.states.get(number).is_some_and(|state| state.get() != State::Missing)
     }
 
-    /// A block of so many bytes is resident now.
-    pub fn set(&self, number: usize, block_bytes: usize) {
-        let state = &self.states[number];
-        if state.replace(State::Used) == State::Missing {
+    /// A block is resident now.
+    pub fn set(&self, number: usize, entry: &IndexEntry, block: Decompressed) {
+        if self.states[number].replace(State::Used) == State::Missing {
             self.missing.set(self.missing.get() - 1);
-            self.bytes.set(self.bytes.get() + block_bytes as u64);
+            self.bytes.set(self.bytes.get() + charge_of(entry) as u64);
+            self.decompressed.borrow_mut().extend(block.map(|block| (number, block)));
         }
     }
 
+    pub fn decompressed(&self, number: usize) -> Decompressed {
+        self.decompressed.borrow().get(&number).cloned()
+    }
+
     /// The hand comes by a block: one that was not used since is evicted (true), others have their mark taken off.
-    pub fn pass(&self, number: usize, block_bytes: usize) -> bool {
+    pub fn pass(&self, number: usize, entry: &IndexEntry) -> bool {
         let state = &self.states[number];
         match state.get() {
             State::Missing => false,
@@ -77,7 +102,12 @@ impl BlockStates {
             State::Resident => {
                 state.set(State::Missing);
                 self.missing.set(self.missing.get() + 1);
-                self.bytes.set(self.bytes.get() - block_bytes as u64);
+                self.bytes.set(self.bytes.get() - charge_of(entry) as u64);
+                let mut decompressed = self.decompressed.borrow_mut();
+                if decompressed.remove(&number).is_some() && decompressed.len() < decompressed.capacity() / 8
+                {
+                    decompressed.shrink_to_fit();
+                }
                 true
             }
         }
@@ -114,33 +144,33 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             return (self.evict_first(ranges), None);
         }
         let Ok(index) = self.index() else { return (0, None) };
-        let (mut evicted, mut range) = (0, 0..0);
-        for number in hand..index.len() {
+        let mut evicted = 0;
+        for number in (hand..index.all_len()).filter(|number| self.blocks.has(*number)) {
             if evicted >= bytes {
-                ranges.push(range);
                 return (evicted, Some(number));
             }
-            let block = block_range(&index.entry(number));
-            if self.blocks.pass(number, block.len()) {
-                evicted += block.len() as u64;
-                if range.end != block.start {
-                    ranges.push(std::mem::replace(&mut range, block.start..block.start));
-                }
-                range.end = block.end;
-            }
+            evicted += self.pass(number, &index.entry(number), ranges);
         }
-        ranges.push(range);
         (evicted, None)
     }
 
     /// Before the index is resident no other block is.
     fn evict_first(&self, ranges: &mut Vec<Range<usize>>) -> u64 {
-        let Ok(Some(first)) = self.first_place() else { return 0 };
-        if !self.blocks.pass(0, first.range().len()) {
+        let first = self.blocks.has(0).then(|| self.first_place().ok()?).flatten();
+        first.map_or(0, |first| self.pass(0, &first.entry, ranges))
+    }
+
+    /// Has the hand pass a block, and returns the bytes that it has evicted.
+    fn pass(&self, number: usize, entry: &IndexEntry, ranges: &mut Vec<Range<usize>>) -> u64 {
+        if !self.blocks.pass(number, entry) {
             return 0;
         }
-        ranges.push(first.range());
-        first.range().len() as u64
+        match (ranges.last_mut(), block_range(entry)) {
+            _ if entry.is_compressed() => {}
+            (Some(last), block) if last.end == block.start => last.end = block.end,
+            (_, block) => ranges.push(block),
+        }
+        charge_of(entry) as u64
     }
 }
 
@@ -148,12 +178,18 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 #[derive(Clone, Copy, Debug)]
 pub struct BlockPlace {
     pub(crate) entry: IndexEntry,
+    pub(crate) is_key_block: bool,
 }
 
 impl BlockPlace {
     /// Where it is in the file.
     pub fn range(&self) -> Range<usize> {
         block_range(&self.entry)
+    }
+
+    /// What it counts for in the cache.
+    pub fn charge(&self) -> u64 {
+        charge_of(&self.entry) as u64
     }
 
     /// Checks the block, whose bytes these are: its checksum, its directory, and each item's shape and what `check` says of it.
@@ -166,13 +202,16 @@ impl BlockPlace {
         bytes: &[u8],
         path: &Path,
         mut check: impl FnMut(Item<'_>) -> Result<(), String>,
-    ) -> Result<(), SnapshotError> {
-        let block = Block::decode(bytes, &self.entry, Trust::Check).map_err(|damage| damage.of(path))?;
-        block.check_directory().map_err(|damage| damage.of(path))?;
-        for item in block.items() {
+    ) -> Result<Decompressed, SnapshotError> {
+        let bytes = compression::read(bytes, &self.entry).map_err(|damage| damage.of(path))?;
+        let block = Block::decode(&bytes, &self.entry).map_err(|damage| damage.of(path))?;
+        if !self.entry.is_compressed() {
+            block.check_directory().map_err(|damage| damage.of(path))?;
+        }
+        for item in block.items().take_while(|_| !self.is_key_block) {
             let item = item.map_err(|damage| damage.of(path))?;
             check(item).map_err(|reason| SnapshotError::Item { path: path.to_path_buf(), reason })?;
         }
-        Ok(())
+        Ok(matches!(bytes, Cow::Owned(_)).then(|| bytes[..].into()))
     }
 }

@@ -8,17 +8,24 @@ use runtime::{Buffer, Disk};
 use crate::begun::Begun;
 use crate::error::SnapshotError;
 use crate::file::aside::Aside;
+use crate::file::block_builder::Shape;
 use crate::file::block_builder::{BlockBuilder, front_of_one, to_u32};
+use crate::file::filter::Filtering;
+use crate::file::hash::key_hash;
 use crate::file::hash::prefix;
 use crate::file::index_builder::IndexBuilder;
+use crate::file::key_blocks::{Brief, KeyBlock, KeyBlocks, WHOLE_BYTES_MAX};
+use crate::file::layout::plain_bytes;
 use crate::file::output::{Output, WRITE_BYTES};
 use crate::folder::{Guard, Slot};
 use crate::format::file::{
     BLOCK_BYTES, FILTER_ALIGN, FOOTER_BYTES, FOOTER_MAGIC, FileHeader, Footer, HEADER_MAGIC, KEY_BYTES_MAX,
-    MEMBERSHIP_BYTES_MAX, MetaHeader, PAGE_BYTES, SECTION_ALIGN, VALUE_BYTES_MAX, VERSION,
+    MEMBERSHIP_BYTES_MAX, MetaHeader, PAGE_BYTES, SECTION_ALIGN, VALUE_BYTES_MAX,
 };
+use crate::format::file::{COMPRESSIBLE_BYTES_MAX, Encoding, block_align};
 use crate::format::manifest::FileReference;
 use crate::format::name::SnapshotName;
+use crate::format::tombstones::is_deleted;
 
 /// What a builder needs to know besides the items.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +36,8 @@ pub struct BuildSpec {
     pub shard: u32,
     /// The membership in force at the entry the file is named after; at most [`MEMBERSHIP_BYTES_MAX`].
     pub membership: Vec<u8>,
+    /// How the blocks are stored.
+    pub encoding: Encoding,
 }
 
 /// Whether the builder can take more before it must write.
@@ -69,6 +78,9 @@ pub struct Finished {
 /// A value that is being pushed in parts.
 struct OpenValue {
     left: usize,
+    bytes: usize,
+    /// Its first bytes, for the key blocks.
+    front: Vec<u8>,
     /// `None`: small enough for the block being filled, beside others.
     alone: Option<Alone>,
 }
@@ -83,6 +95,8 @@ struct Alone {
 /// Writes that are under way while more is added: 8 MiB. Beside a busy shard one takes a few of its turns, however small it is, so this
 /// is what can be written between two turns.
 const WRITES_UNDER_WAY_MAX: usize = 64;
+/// Compressed bytes come more slowly, and where memory is short.
+const COMPRESSED_WRITES_MAX: usize = 8;
 
 /// Writes a snapshot file: items in, in order; bytes out in buffers of 128 KiB.
 ///
@@ -97,6 +111,9 @@ pub struct Builder<D: Disk> {
     /// What is being written, the oldest first.
     writes: VecDeque<(Buffer, Begun<'static, ()>)>,
     block: BlockBuilder,
+    encoding: Encoding,
+    key_blocks: Option<KeyBlocks>,
+    has_tombstones: bool,
     open_value: Option<OpenValue>,
     /// What the index says of the blocks so far, of the one being filled only its first key.
     index: IndexBuilder,
@@ -125,7 +142,7 @@ impl<D: Disk> Builder<D> {
         let SnapshotName { group, id, .. } = aside.name();
         let header = FileHeader {
             magic: HEADER_MAGIC,
-            version: VERSION,
+            version: spec.encoding.version(),
             shard: spec.shard,
             store: spec.store,
             group: group.0,
@@ -145,6 +162,9 @@ impl<D: Disk> Builder<D> {
             output,
             writes: VecDeque::new(),
             block: BlockBuilder::default(),
+            encoding: spec.encoding,
+            key_blocks: spec.encoding.compresses().then(KeyBlocks::default),
+            has_tombstones: false,
             open_value: None,
             index: IndexBuilder::default(),
             first_key: Vec::new(),
@@ -181,6 +201,7 @@ impl<D: Disk> Builder<D> {
         self.begin_in_block(key, value.len());
         self.block.extend(value);
         self.count(key, value.len());
+        self.note_value(Brief::whole(value));
         Ok(self.room())
     }
 
@@ -203,14 +224,15 @@ impl<D: Disk> Builder<D> {
     /// [`ItemError`] as for `push`.
     pub fn push_value(&mut self, key: &[u8], value_bytes: usize) -> Result<(), ItemError> {
         self.check(key, value_bytes)?;
-        let alone = if BlockBuilder::bytes_of_one(key.len(), value_bytes) > BLOCK_BYTES {
+        let held_bytes_max = if self.encoding.compresses() { COMPRESSIBLE_BYTES_MAX } else { BLOCK_BYTES };
+        let alone = if BlockBuilder::bytes_of_one(key.len(), value_bytes) > held_bytes_max {
             Some(self.begin_alone(key, value_bytes))
         } else {
             self.begin_in_block(key, value_bytes);
             None
         };
         self.count(key, value_bytes);
-        self.open_value = Some(OpenValue { left: value_bytes, alone });
+        self.open_value = Some(OpenValue { left: value_bytes, bytes: value_bytes, front: Vec::new(), alone });
         let _room = self.extend_value(&[]);
         Ok(())
     }
@@ -219,7 +241,8 @@ impl<D: Disk> Builder<D> {
         self.close_block();
         self.index.begin(key);
         let offset = self.output.position();
-        let front = front_of_one(key, value_bytes, self.index.filters());
+        let front = front_of_one(key, value_bytes);
+        self.index.add_keys(self.filtering(), &[key_hash(key)]);
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&front);
         self.output.add(&front);
@@ -234,6 +257,7 @@ impl<D: Disk> Builder<D> {
     pub fn extend_value(&mut self, part: &[u8]) -> Room {
         if let Some(open) = &mut self.open_value {
             open.left = open.left.checked_sub(part.len()).expect("the parts are as long as the value");
+            open.front.extend(part.iter().take(WHOLE_BYTES_MAX - open.front.len()));
             if let Some(alone) = &mut open.alone {
                 alone.hasher.update(part);
                 self.output.add(part);
@@ -243,17 +267,22 @@ impl<D: Disk> Builder<D> {
         } else {
             assert!(part.is_empty(), "a value was begun");
         }
-        let whole = self.open_value.take_if(|open| open.left == 0);
-        if let Some(Alone { hasher, offset }) = whole.and_then(|whole| whole.alone) {
-            self.output.add(bytemuck::bytes_of(&hasher.finalize()));
-            self.index.end(offset, self.output.position(), 1);
-            self.output.pad(PAGE_BYTES);
+        if let Some(OpenValue { bytes, front, alone, .. }) = self.open_value.take_if(|open| open.left == 0) {
+            self.note_value(Brief { front: &front, bytes });
+            if let Some(Alone { hasher, offset }) = alone {
+                self.output.add(bytemuck::bytes_of(&hasher.finalize()));
+                self.end_block(offset, Shape { items: 1, plain_kib: 0 });
+            }
         }
         self.room()
     }
 
     fn room(&self) -> Room {
         if self.output.has_full() { Room::Flush } else { Room::More }
+    }
+
+    fn filtering(&self) -> Filtering {
+        Filtering::of(self.encoding.version())
     }
 
     fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), ItemError> {
@@ -285,21 +314,44 @@ impl<D: Disk> Builder<D> {
         self.values_bytes += value_bytes as u64;
     }
 
-    fn close_block(&mut self) {
-        let items = self.block.items();
-        if items == 0 {
-            return;
+    /// Notes the value of the last key.
+    #[inline]
+    fn note_value(&mut self, value: Brief<'_>) {
+        self.has_tombstones |= is_deleted(value.front);
+        if let Some(blocks) = &mut self.key_blocks
+            && !blocks.add(&self.last_key, value, self.encoding)
+        {
+            self.key_blocks = None;
         }
-        let offset = self.output.position();
-        let Builder { block, index, output, .. } = self;
-        block.close(index.filters(), |piece| output.add(piece));
-        index.end(offset, output.position(), items);
-        output.pad(PAGE_BYTES);
+    }
+
+    fn close_block(&mut self) {
+        if self.block.items() > 0 {
+            let offset = self.output.position();
+            self.index.add_keys(self.filtering(), self.block.hashes());
+            let shape = self.block.close(self.encoding, |piece| self.output.add(piece));
+            self.end_block(offset, shape);
+        }
+    }
+
+    fn end_block(&mut self, offset: u64, shape: Shape) {
+        self.index.end(offset, self.output.position(), shape);
+        self.output.pad(block_align(self.encoding.version()));
+    }
+
+    /// About the size of the items so far, without compression.
+    pub(crate) fn plain_bytes(&self) -> u64 {
+        plain_bytes(self.items, self.keys_bytes + self.values_bytes)
     }
 
     /// The size of the file so far.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.output.position()
+    }
+
+    /// The same for its items, with the block that is being filled.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.file_bytes() - PAGE_BYTES as u64 + self.block.held_bytes() as u64
     }
 
     /// Begins to write all full buffers, and waits until only a few writes are under way.
@@ -315,7 +367,9 @@ impl<D: Disk> Builder<D> {
     }
 
     async fn begin_write(&mut self, offset: u64, piece: Buffer) -> Result<(), SnapshotError> {
-        if self.writes.len() == WRITES_UNDER_WAY_MAX
+        let writes_max =
+            if self.encoding.compresses() { COMPRESSED_WRITES_MAX } else { WRITES_UNDER_WAY_MAX };
+        if self.writes.len() == writes_max
             && let Some((written, oldest)) = self.writes.pop_front()
         {
             oldest.end().await?;
@@ -350,17 +404,34 @@ impl<D: Disk> Builder<D> {
         self.aside.set_len(footer.file_bytes).await?;
         self.aside.sync().await?;
         let name = self.aside.name();
-        let reference =
-            FileReference { name, offset: 0, bytes: footer.file_bytes, checksum: footer.checksum };
+        let reference = FileReference {
+            name,
+            bytes: footer.file_bytes,
+            plain_bytes: self.plain_bytes().max(footer.file_bytes),
+            checksum: footer.checksum,
+        };
         let guard = self.aside.complete().await?;
         Ok(Finished { reference, guard })
     }
 
-    /// Adds index, meta, checksum table and the zeros up to the footer, which it returns.
+    /// Adds key blocks, index, meta, checksum table and the zeros up to the footer, which it returns.
     async fn add_sections(&mut self) -> Result<Footer, SnapshotError> {
-        let mut footer = Footer { magic: FOOTER_MAGIC, version: VERSION, ..Footer::default() };
+        let mut footer =
+            Footer { magic: FOOTER_MAGIC, version: self.encoding.version(), ..Footer::default() };
         footer.header_checksum = self.header_checksum;
         footer.items = self.items;
+        self.index.end_filter(self.filtering());
+        for KeyBlock { first_key, stored, shape } in
+            self.key_blocks.take().unwrap_or_default().finish(self.encoding)
+        {
+            let offset = self.output.position();
+            self.index.begin(&first_key);
+            self.output.add(&stored);
+            self.end_block(offset, shape);
+            footer.key_blocks += 1;
+            self.flush().await?;
+        }
+        self.output.pad(PAGE_BYTES);
 
         let index = std::mem::take(&mut self.index);
         footer.blocks = index.blocks();
@@ -406,6 +477,7 @@ impl<D: Disk> Builder<D> {
     }
 
     fn meta(&self) -> Vec<u8> {
+        let is_new = self.encoding != Encoding::Padded;
         let header = MetaHeader {
             index: self.id.index.0,
             term: self.id.term.0,
@@ -415,6 +487,9 @@ impl<D: Disk> Builder<D> {
             membership_bytes: to_u32(self.membership.len()),
             first_key_bytes: to_u32(self.first_key.len()),
             last_key_bytes: to_u32(self.last_key.len()),
+            encoding: self.encoding as u8,
+            has_tombstones: u8::from(is_new && self.has_tombstones),
+            build: if is_new { self.name().build } else { 0 },
             ..MetaHeader::default()
         };
         [bytemuck::bytes_of(&header), &self.membership, &self.first_key, &self.last_key].concat()

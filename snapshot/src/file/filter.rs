@@ -1,21 +1,36 @@
 //! Which keys a block does not hold: split block Bloom filters as of the Parquet format (Putze, Sanders, Singler 2007; the
-//! constants are Parquet's), one for each data block, so that a lookup of a key that is not there touches 32 bytes here and
-//! none of the data. One key in a hundred that is not there is taken for one that may be.
+//! constants are Parquet's), each for one or many data blocks, so that a lookup of a key that is not there touches 32 bytes here and
+//! none of the data. Up to one key in a hundred that is not there is taken for one that may be.
 
 /// One block of a filter: eight words, in each of which a key has one bit.
 pub(crate) const FILTER_BLOCK_BYTES: usize = 32;
-/// What a key has in the filter, in bits.
-const KEY_BITS: usize = 10;
+/// How a version of the format makes its filters. In version 2 a lookup asks the filter before it searches the index, which
+/// spares it most misses of the processor's caches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Filtering {
+    /// One filter covers two to the power of this many data blocks.
+    pub shift: u8,
+    key_bits: u8,
+}
+
+impl Filtering {
+    pub fn of(version: u32) -> Filtering {
+        if version == 1 { Filtering { shift: 0, key_bits: 10 } } else { Filtering { shift: 7, key_bits: 14 } }
+    }
+
+    /// Whether a filter ends behind this many data blocks.
+    pub fn ends_at(self, blocks: usize) -> bool {
+        blocks.is_multiple_of(1 << self.shift)
+    }
+
+    /// How many blocks a filter of `items` items has.
+    pub fn blocks(self, items: usize) -> usize {
+        (items * usize::from(self.key_bits)).div_ceil(FILTER_BLOCK_BYTES * 8)
+    }
+}
 const WORDS: usize = FILTER_BLOCK_BYTES / 4;
 const SALTS: [u32; WORDS] =
     [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
-
-/// How many blocks the filter of a data block with `items` items has.
-pub(crate) fn filter_blocks(items: u32) -> u32 {
-    let bits = u64::from(items) * KEY_BITS as u64;
-    let blocks = bits.div_ceil(FILTER_BLOCK_BYTES as u64 * 8);
-    u32::try_from(blocks).expect("ten bits of 2^32 items are fewer than 2^32 blocks")
-}
 
 /// Which of `count` blocks, by the upper half of the hash.
 fn place(hash: u64, count: usize) -> usize {
@@ -28,11 +43,10 @@ fn masks(hash: u64) -> [u32; WORDS] {
     SALTS.map(|salt| 1 << ((hash as u32).wrapping_mul(salt) >> 27))
 }
 
-/// Appends the filter of a data block whose keys have these hashes.
-pub(crate) fn add_filter(hashes: &[u64], out: &mut Vec<u8>) {
+/// Appends the filter of the keys with these hashes.
+pub(crate) fn add_filter(filtering: Filtering, hashes: &[u64], out: &mut Vec<u8>) {
     let start = out.len();
-    let count = filter_blocks(u32::try_from(hashes.len()).expect("a block's items are counted in 32 bits"));
-    let count = usize::try_from(count).expect("far fewer than the bytes of memory");
+    let count = filtering.blocks(hashes.len());
     out.resize(start + count * FILTER_BLOCK_BYTES, 0);
     for hash in hashes {
         let at = start + place(*hash, count) * FILTER_BLOCK_BYTES;
@@ -62,9 +76,9 @@ mod tests {
         for items in [1u32, 7, 25, 26, 100, 1000] {
             let hashes: Vec<u64> = (0..items).map(|key| key_hash(&key.to_le_bytes())).collect();
             let mut filter = vec![0xff; 3];
-            add_filter(&hashes, &mut filter);
+            add_filter(Filtering::of(1), &hashes, &mut filter);
             let filter = &filter[3..];
-            assert_eq!(filter.len(), filter_blocks(items) as usize * FILTER_BLOCK_BYTES);
+            assert_eq!(filter.len(), Filtering::of(1).blocks(items as usize) * FILTER_BLOCK_BYTES);
             assert!(hashes.iter().all(|hash| may_hold(filter, *hash)));
             let others = (items..items + 20_000).map(|key| key_hash(&key.to_le_bytes()));
             let wrong = others.filter(|hash| may_hold(filter, *hash)).count();

@@ -1,12 +1,13 @@
 //! The index: where each data block is, its first key and its filter.
 
 use crate::error::{Damage, ensure};
-use crate::file::filter::{FILTER_BLOCK_BYTES, filter_blocks, may_hold};
+use crate::file::filter::{FILTER_BLOCK_BYTES, Filtering, may_hold};
 use crate::file::hash::prefix;
 use crate::format::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, BLOCK_TRAILER_BYTES, Footer, INDEX_ENTRY_BYTES, IndexEntry,
     PAGE_BYTES, PREFIX_BYTES, align_up, read_pod,
 };
+use crate::format::file::{COMPRESSIBLE_BYTES_MAX, block_align};
 
 /// The bytes of the index section, read in place.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +16,9 @@ pub(crate) struct IndexView<'a> {
     prefixes: &'a [u8],
     entries: &'a [u8],
     keys: &'a [u8],
+    /// The number of the blocks that are searched. The key blocks follow them.
+    len: usize,
+    filtering: Filtering,
 }
 
 impl<'a> IndexView<'a> {
@@ -26,7 +30,13 @@ impl<'a> IndexView<'a> {
         let blocks = usize::try_from(footer.blocks).ok()?;
         let (prefixes, rest) = bytes.split_at_checked(blocks.checked_mul(PREFIX_BYTES)?)?;
         let (entries, keys) = rest.split_at_checked(blocks.checked_mul(INDEX_ENTRY_BYTES)?)?;
-        Some(IndexView { prefixes, entries, keys })
+        Some(IndexView {
+            prefixes,
+            entries,
+            keys,
+            filtering: Filtering::of(footer.version),
+            len: blocks.checked_sub(footer.key_blocks as usize)?,
+        })
     }
 
     /// Proves checksum, order and that the blocks follow each other without a gap: O(blocks), done once per
@@ -41,9 +51,9 @@ impl<'a> IndexView<'a> {
         let mut block_offset = PAGE_BYTES as u64;
         let mut key_offset = 0;
         let mut items = 0u64;
-        let mut filter_start = 0;
+        let (mut filter_start, mut filter_items) = (0, 0);
         let mut previous: &[u8] = &[];
-        for number in 0..self.len() {
+        for number in 0..self.all_len() {
             let at = footer.index_offset + (self.prefixes.len() + number * INDEX_ENTRY_BYTES) as u64;
             let entry = self.entry(number);
             let block_bytes = u64::from(entry.block_bytes);
@@ -51,21 +61,35 @@ impl<'a> IndexView<'a> {
             let bounds = overhead as u64..=BLOCK_BYTES_MAX as u64;
             let is_next = u64::from(entry.filter_start) == filter_start;
             ensure(is_next, at, "the index's filters do not follow each other")?;
-            filter_start += u64::from(filter_blocks(entry.items));
-            ensure(bounds.contains(&block_bytes), at, "a block's length in the index is out of bounds")?;
+            let counted = if number < self.len { entry.items } else { 0 };
+            filter_items += usize::from(counted);
+            if self.filtering.ends_at(number + 1) || number + 1 == self.len {
+                filter_start += self.filtering.blocks(std::mem::take(&mut filter_items)) as u64;
+            }
+            let is_bounded =
+                !entry.is_compressed() || footer.version > 1 && entry.plain_bytes() <= COMPRESSIBLE_BYTES_MAX;
+            ensure(
+                is_bounded && bounds.contains(&block_bytes),
+                at,
+                "a block's length in the index is out of bounds",
+            )?;
             ensure(entry.block_offset == block_offset, at, "the index's blocks do not follow each other")?;
             ensure(entry.key_offset == key_offset, at, "the index's keys do not follow each other")?;
             let key = self.checked_key(&entry).ok_or(Damage::new(at, "a key of the index is cut off"))?;
-            ensure(previous <= key, at, "the index's keys are not in order")?;
+            ensure(previous <= key || number == self.len, at, "the index's keys are not in order")?;
             ensure(self.prefix(number) == prefix(key), at, "a prefix in the index is not that of its key")?;
             previous = key;
             key_offset += u64::from(entry.key_bytes);
-            items += u64::from(entry.items);
-            let next = align_up(block_offset + block_bytes, PAGE_BYTES as u64);
+            items += u64::from(counted);
+            let next = align_up(block_offset + block_bytes, block_align(footer.version) as u64);
             block_offset = next.ok_or(Damage::new(at, "the index's blocks do not fit the file"))?;
         }
         let at = footer.index_offset;
-        ensure(block_offset == footer.index_offset, at, "the index's blocks do not fill the file")?;
+        ensure(
+            align_up(block_offset, PAGE_BYTES as u64) == Some(footer.index_offset),
+            at,
+            "the index's blocks do not fill the file",
+        )?;
         ensure(key_offset == self.keys.len() as u64, at, "bytes follow the last key of the index")?;
         let filter_bytes = filter_start.checked_mul(FILTER_BLOCK_BYTES as u64);
         ensure(
@@ -76,9 +100,21 @@ impl<'a> IndexView<'a> {
         ensure(items == footer.items, at, "the index counts other items than the footer")
     }
 
-    /// How many blocks there are.
+    /// How many data blocks there are.
     pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The same with the key blocks.
+    pub fn all_len(&self) -> usize {
         self.entries.len() / INDEX_ENTRY_BYTES
+    }
+
+    /// The index of the key blocks, which it numbers from 0.
+    pub fn of_key_blocks(&self) -> IndexView<'a> {
+        let (prefixes, entries) =
+            (&self.prefixes[self.len * PREFIX_BYTES..], &self.entries[self.len * INDEX_ENTRY_BYTES..]);
+        IndexView { prefixes, entries, len: self.all_len() - self.len, ..*self }
     }
 
     pub fn entry(&self, number: usize) -> IndexEntry {
@@ -134,8 +170,23 @@ impl<'a> IndexView<'a> {
                 usize::try_from(self.entry(number).filter_start).expect("checked: within the section");
             start * FILTER_BLOCK_BYTES
         };
-        let end = if number + 1 < self.len() { start(number + 1) } else { filters.len() };
+        let number = number >> self.filtering.shift << self.filtering.shift;
+        let next = number + (1 << self.filtering.shift);
+        let end = if next < self.len() { start(next) } else { filters.len() };
         may_hold(&filters[start(number)..end], hash)
+    }
+
+    /// Whether the file may hold a key, as far as a filter of many blocks tells.
+    #[inline]
+    pub fn may_hold_anywhere(&self, filters: &[u8], key: &[u8], hash: u64) -> bool {
+        let (shift @ 1.., Some(last), wanted) = (self.filtering.shift, self.len.checked_sub(1), prefix(key))
+        else {
+            return true;
+        };
+        let begins_by_key = |part: usize| {
+            self.prefix(part << shift).cmp(&wanted).then_with(|| self.key(part << shift).cmp(key)).is_le()
+        };
+        self.may_hold(filters, (partition(1..(last >> shift) + 1, begins_by_key) - 1) << shift, hash)
     }
 }
 

@@ -10,6 +10,9 @@ use crate::format::file::{
     INDEX_ENTRY_BYTES, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, META_HEADER_BYTES, MetaHeader, PAGE_BYTES,
     PREFIX_BYTES, SECTION_ALIGN, VERSION, align_up, read_pod,
 };
+use crate::format::file::{Encoding, ITEM_OVERHEAD_BYTES, block_align};
+use crate::format::manifest::FileReference;
+use crate::format::name::SnapshotName;
 
 const PAGE: u64 = PAGE_BYTES as u64;
 const META_BYTES_MAX: u64 = (META_HEADER_BYTES + MEMBERSHIP_BYTES_MAX + 2 * KEY_BYTES_MAX) as u64;
@@ -37,10 +40,33 @@ pub struct Summary {
     pub first_key: Option<Vec<u8>>,
     /// The largest key; None in an empty file.
     pub last_key: Option<Vec<u8>>,
+    /// How it stores its blocks.
+    pub encoding: Encoding,
+    /// Some value is a store's tombstone. Version 1 does not say.
+    pub has_tombstones: bool,
     /// Size of the file.
     pub file_bytes: u64,
     /// The footer's checksum, which covers every byte of the file by way of the checksum table.
     pub checksum: u32,
+}
+
+impl Summary {
+    /// What a manifest says of the file under this name.
+    pub fn reference(&self, name: SnapshotName) -> FileReference {
+        let plain_bytes =
+            plain_bytes(self.items, self.keys_bytes.saturating_add(self.values_bytes)).max(self.file_bytes);
+        FileReference { plain_bytes, ..FileReference::new(name, self.file_bytes, self.checksum) }
+    }
+
+    /// Whether `next` can follow it in a run.
+    pub(crate) fn precedes(&self, next: &Summary) -> bool {
+        self.last_key.is_some() && self.last_key < next.first_key
+    }
+}
+
+/// The least that an uncompressed file takes for items whose keys and values have `bytes`.
+pub(crate) fn plain_bytes(items: u64, bytes: u64) -> u64 {
+    items.saturating_mul(ITEM_OVERHEAD_BYTES as u64).saturating_add(bytes)
 }
 
 /// The decoded frame of a file, its offsets proven to fit each other and the file.
@@ -62,7 +88,7 @@ pub(crate) fn decode_header(bytes: &[u8]) -> Result<FileHeader, Damage> {
 
 /// Of what has the right checksum.
 fn check_version(version: u32) -> Result<(), Damage> {
-    if version == VERSION { Ok(()) } else { Err(Damage::version(8, version)) }
+    if (1..=VERSION).contains(&version) { Ok(()) } else { Err(Damage::version(8, version)) }
 }
 
 /// Decodes the footer, which is the last `FOOTER_BYTES` of a file of `file_bytes`, and proves its offsets.
@@ -83,11 +109,17 @@ fn footer_checks(footer: &Footer, file_bytes: u64) -> Result<(), Damage> {
     )?;
     ensure(footer.checksum == footer.sum(), 124, "the footer's checksum does not match")?;
     check_version(footer.version)?;
-    ensure(footer.zero == [0; 3], 112, "reserved bytes of the footer are not zero")?;
+    let key_blocks_max = if footer.version == 1 { 0 } else { footer.blocks.saturating_sub(1) };
+    ensure(
+        footer.zero == [0; 2] && u64::from(footer.key_blocks) <= key_blocks_max,
+        112,
+        "reserved bytes of the footer are not zero",
+    )?;
     ensure(footer.file_bytes == file_bytes, 72, "the file's size is not the one in its footer")?;
 
-    let index_offset_min =
-        PAGE.checked_add(footer.blocks.checked_mul(PAGE).ok_or(bad(80))?).ok_or(bad(80))?;
+    let index_offset_min = PAGE
+        .checked_add(footer.blocks.checked_mul(block_align(footer.version) as u64).ok_or(bad(80))?)
+        .ok_or(bad(80))?;
     let aligned = footer.index_offset.is_multiple_of(PAGE);
     ensure(aligned && footer.index_offset >= index_offset_min, 16, BAD_OFFSET)?;
     let block_bytes = (PREFIX_BYTES + INDEX_ENTRY_BYTES) as u64;
@@ -165,7 +197,15 @@ impl Layout {
 
 fn decode_meta(header: FileHeader, footer: Footer, bytes: &[u8]) -> Result<Summary, Damage> {
     let meta: MetaHeader = read_pod(bytes).ok_or(Damage::new(0, "the meta section is cut off"))?;
-    ensure(meta.zero_a == 0 && meta.zero_b == 0, 52, "reserved bytes of the meta section are not zero")?;
+    let encoding = Encoding::of(meta.encoding)
+        .filter(|encoding| [header.version, footer.version] == [encoding.version(); 2]);
+    let encoding = encoding.ok_or(Damage::new(52, "the encoding does not fit the version"))?;
+    let is_unused = encoding != Encoding::Padded || meta.has_tombstones == 0 && meta.build == 0;
+    ensure(
+        meta.zero_a == 0 && meta.zero_b == 0 && is_unused,
+        52,
+        "reserved bytes of the meta section are not zero",
+    )?;
     ensure(
         (meta.index, meta.term) == (header.index, header.term),
         0,
@@ -194,6 +234,8 @@ fn decode_meta(header: FileHeader, footer: Footer, bytes: &[u8]) -> Result<Summa
         values_bytes: meta.values_bytes,
         first_key: key(first),
         last_key: key(last),
+        encoding,
+        has_tombstones: meta.has_tombstones != 0,
         file_bytes: footer.file_bytes,
         checksum: footer.checksum,
     })

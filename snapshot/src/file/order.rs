@@ -4,6 +4,7 @@ use crate::error::{Damage, ensure};
 use crate::file::block::Block;
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
+use crate::file::key_blocks::Brief;
 use crate::file::layout::Summary;
 use crate::format::file::IndexEntry;
 
@@ -14,6 +15,8 @@ pub(crate) struct OrderCheck {
     items: u64,
     keys_bytes: u64,
     values_bytes: u64,
+    /// The checksums of what the key blocks must have, and of what they have.
+    briefs: [crc32fast::Hasher; 2],
 }
 
 impl OrderCheck {
@@ -36,6 +39,14 @@ impl OrderCheck {
         block.check_directory()?;
         for item in block.items() {
             let item = item?;
+            if number >= index.len() {
+                [item.key, item.value].into_iter().for_each(|piece| self.briefs[1].update(piece));
+                continue;
+            }
+            if index.len() < index.all_len() {
+                let (front, length) = Brief::whole(item.value).encode();
+                [item.key, front, &length].into_iter().for_each(|piece| self.briefs[0].update(piece));
+            }
             let is_found = index.may_hold(filters, number, key_hash(item.key));
             ensure(is_found, offset, "the filter of a block lacks one of its keys")?;
             let in_order = match &self.previous {
@@ -58,6 +69,8 @@ impl OrderCheck {
     /// After the last block.
     pub fn end(&self, summary: &Summary) -> Result<(), Damage> {
         let Summary { items, keys_bytes, values_bytes, last_key, file_bytes, .. } = summary;
+        let [expected, found] = self.briefs.clone().map(crc32fast::Hasher::finalize);
+        ensure(expected == found, *file_bytes, "the key blocks differ from the items")?;
         let counted = (self.items, self.keys_bytes, self.values_bytes, &self.previous);
         let agrees = counted == (*items, *keys_bytes, *values_bytes, last_key);
         if agrees {

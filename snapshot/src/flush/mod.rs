@@ -1,46 +1,39 @@
-//! A flush writes one frozen image to a sorted file, beside the turns: alone, or merged with the newest files.
+//! A flush writes one frozen image to a sorted file, beside the turns: alone, or merged with small runs.
 
-mod error;
 mod sink;
-
-use std::future::Future;
-use std::pin::Pin;
-use std::rc::Rc;
 
 use runtime::Disk;
 
+use crate::compaction::error::FlushError;
 use crate::compaction::merge::Merge;
-use crate::compaction::plan::{Merges, item_bytes};
-use crate::file::builder::{BuildSpec, Builder, Finished, Room};
-use crate::file::stream::FileStream;
-use crate::folder::registry::Use;
+use crate::compaction::output::{Output, Rest, SLICE_BYTES};
+use crate::compaction::policy::Merges;
+use crate::compaction::policy::{Form, Reach, sizes_of};
+use crate::file::builder::{BuildSpec, Finished, Room};
 use crate::folder::{Folder, Guard, Slot};
-use crate::format::manifest::{FileReference, Manifest};
-use crate::loader::{Loader, OpenMode, SLICE_BYTES};
+use crate::format::manifest::Manifest;
+use crate::format::manifest::Run;
+use crate::loader::Loader;
 use crate::machine::frozen::{CheckEntry, Frozen, IsDeleted, Progress, SaveSink};
 use crate::machine::panics::caught;
-use crate::store::is_deleted;
 use crate::store::saved::Saved;
 use sink::{Gathered, Sink, SinkCall};
 
-pub use error::FlushError;
-
 /// The file of a group without keys has at most this size.
 pub const SMALL_FILE_BYTES: u64 = 128 << 10;
-
-/// Awaited after a slice of so many bytes: the shard's limit for flushes.
-pub type Rest = Rc<dyn Fn(usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// A flush that is about to run.
 pub struct Flush<D: Disk> {
     loader: Loader<D>,
     slot: Slot<D>,
     image: Box<dyn Frozen>,
-    /// The files of the checkpoint before, newest first; none under a whole state.
-    below: Vec<(FileReference, Guard)>,
+    /// The runs of the checkpoint before, newest first; none under a whole state.
+    below: Vec<Run>,
+    guards: Vec<Guard>,
     /// The size of the checkpoint before.
     before_bytes: u64,
-    merges: Merges,
+    /// How many of those runs go into the new file.
+    merged: usize,
     /// The free bytes of the disk that it must leave.
     spared_bytes: u64,
     check: Option<CheckEntry>,
@@ -49,9 +42,9 @@ pub struct Flush<D: Disk> {
 /// The files under an image of changes, newest first; none under a whole state.
 struct Below {
     /// Those that go into the new file.
-    merged: Vec<(FileReference, Guard)>,
+    merged: Vec<Run>,
     /// Those that stay.
-    kept: Vec<FileReference>,
+    kept: Vec<Run>,
     is_deleted: Option<IsDeleted>,
 }
 
@@ -78,19 +71,31 @@ impl<D: Disk> Flush<D> {
         let folder = &loader.folder;
         let before = folder.manifest(slot.name().group);
         let before_bytes = before.as_ref().map_or(0, Manifest::bytes);
-        let files = before.filter(|_| image.changes().is_some()).map(|manifest| manifest.runs);
-        let hold = |file: FileReference| {
-            (file, folder.hold(file.name, Use::Merging).expect("a published file is there"))
-        };
-        let below = files.unwrap_or_default().into_iter().map(hold).collect();
-        let (loader, merges) = (loader.clone(), Merges::default());
-        Flush { loader, slot, image, below, before_bytes, merges, spared_bytes: 0, check }
+        let below =
+            before.filter(|_| image.changes().is_some()).map(|manifest| manifest.runs).unwrap_or_default();
+        let (loader, guards) = (loader.clone(), folder.hold_runs(&below));
+        Flush { loader, slot, image, below, guards, before_bytes, merged: 0, spared_bytes: 0, check }
+            .merging(Merges::default(), Reach::ALL)
     }
 
     /// Chooses the files to merge.
     #[must_use]
-    pub fn merging(self, merges: Merges) -> Flush<D> {
-        Flush { merges, ..self }
+    pub fn merging(self, merges: Merges, reach: Reach) -> Flush<D> {
+        // Maintenance changes a state between two entries, and in the released form no two files may stand at one entry.
+        let of_this_entry = self
+            .below
+            .iter()
+            .take_while(|run| reach.form == Form::Released && run[0].name.id == self.slot.name().id)
+            .count();
+        Flush {
+            merged: merges.of_flush(self.image.bytes(), &sizes_of(&self.below), reach).max(of_this_entry),
+            ..self
+        }
+    }
+
+    /// How many of the oldest runs it leaves as they are.
+    pub fn kept_runs(&self) -> usize {
+        self.below.len() - self.merged
     }
 
     /// Makes the flush fail before it takes the disk's last `spared_bytes`, unless its file is smaller than
@@ -105,52 +110,40 @@ impl<D: Disk> Flush<D> {
     /// # Errors
     /// [`FlushError`]; the checkpoint before stays in force.
     pub async fn run(self, spec: BuildSpec, rest: Rest) -> Result<Flushed, FlushError> {
-        let Flush { loader, slot, mut image, below: mut merged, before_bytes, merges, spared_bytes, check } =
-            self;
+        let Flush {
+            loader,
+            slot,
+            mut image,
+            below: mut merged,
+            guards: _guards,
+            before_bytes,
+            merged: count,
+            spared_bytes,
+            check,
+        } = self;
         let (name, membership, folder) = (slot.name(), spec.membership.clone(), &loader.folder);
-        let sizes: Vec<u64> = merged.iter().map(|(file, _)| file.bytes).collect();
-        // Maintenance changes a state between two entries, and no two files of a checkpoint may stand at one entry.
-        let of_this_entry = merged.iter().take_while(|(file, _)| file.name.id == name.id).count();
-        let count = merges.count(image.bytes(), &sizes).max(of_this_entry);
-        let kept = merged.drain(count..).map(|(file, _)| file).collect();
+        let kept = merged.split_off(count);
         let below = Below { merged, kept, is_deleted: image.changes() };
-        let replaced_bytes = before_bytes - below.kept.iter().map(|file| file.bytes).sum::<u64>();
+        let replaced_bytes = before_bytes - below.kept.iter().flatten().map(|file| file.bytes).sum::<u64>();
         // The keys that a group has dropped may have been in its log alone.
         let granted_bytes = replaced_bytes.max(if below.kept.is_empty() { SMALL_FILE_BYTES } else { 0 });
-        let free_bytes = folder.disk().free_bytes(folder.dir()).await.unwrap_or(u64::MAX);
-        let bytes_max = free_bytes.saturating_sub(spared_bytes).max(granted_bytes.min(free_bytes));
-        let output = Output { builder: Builder::create(slot, spec).await?, bytes_max };
+        let output = Output::create(slot, spec, spared_bytes, granted_bytes).await?;
         let (output, dropped_bytes) = if below.merged.is_empty() {
             (write(output, &mut *image, &rest).await?, 0)
         } else {
             runtime::mark!("save.merges");
             merge(folder, output, &mut *image, &below, &rest).await?
         };
-        drop((image, below.merged));
+        drop(image);
         let Finished { reference, guard, .. } = output.builder.finish().await?;
-        let runs = [reference].into_iter().chain(below.kept).collect();
+        let runs = [vec![reference]].into_iter().chain(below.kept).collect();
         let manifest = Manifest { group: name.group, id: name.id, membership, runs, dead_bytes: 0 };
         let Some(check) = check else { return Ok(Flushed { manifest, guard, files: None, dropped_bytes }) };
-        match loader.open(&manifest, check, OpenMode { is_whole: true, rests: false }).await {
+        match loader.open_new(&Vec::from_iter(manifest.files().copied()), check).await {
             Ok(files) => Ok(Flushed { manifest, guard, files: Some(files), dropped_bytes }),
             Err(error) if error.path() == Some(&loader.folder.path(name)) => Err(error.into()),
             Err(error) => Err(FlushError::of_older(error)),
         }
-    }
-}
-
-/// The new file, and the size that it must not exceed.
-struct Output<D: Disk> {
-    builder: Builder<D>,
-    bytes_max: u64,
-}
-
-impl<D: Disk> Output<D> {
-    async fn flush(&mut self) -> Result<(), FlushError> {
-        if self.builder.file_bytes() > self.bytes_max {
-            return Err(FlushError::NoRoom { bytes_max: self.bytes_max });
-        }
-        Ok(self.builder.flush().await?)
     }
 }
 
@@ -185,12 +178,8 @@ async fn merge<D: Disk>(
     below: &Below,
     rest: &Rest,
 ) -> Result<(Output<D>, u64), FlushError> {
-    let mut scans = Vec::with_capacity(below.merged.len());
-    for (reference, _guard) in &below.merged {
-        let scan = FileStream::scan_of(folder.disk(), &folder.path(reference.name), reference).await;
-        scans.push(scan.map_err(FlushError::of_older)?);
-    }
-    let older = Merge::new(scans).await.map_err(FlushError::of_older)?;
+    let older =
+        Merge::open(folder.disk(), folder.located(&below.merged), b"").await.map_err(FlushError::of_older)?;
     let is_all = below.kept.is_empty() || runtime::mutant!("save.merge_forgets_deletes");
     let drops = below.is_deleted.filter(|_| is_all);
     let mut merging = Merging { output, older, drops, dropped_bytes: 0, slice_bytes: 0, rest };
@@ -230,10 +219,10 @@ async fn merge<D: Disk>(
 /// The older items on their way into the new file.
 struct Merging<'a, D: Disk> {
     output: Output<D>,
-    older: Merge<D::File>,
+    older: Merge<D>,
     /// Nothing lies below the new file: what is deleted leaves no trace.
     drops: Option<IsDeleted>,
-    /// The older values that were left out. The head is not counted: each flush replaces it.
+    /// The older values that were left out.
     dropped_bytes: u64,
     /// What was moved since the last rest.
     slice_bytes: usize,
@@ -259,9 +248,7 @@ impl<D: Disk> Merging<'_, D> {
                 room = self.output.builder.push(item.key, item.value)?;
             }
             self.slice_bytes += item.key.len() + item.value.len();
-            let dropped = self.older.versions().skip(is_kept.into());
-            let values = dropped.filter(|item| !item.key.is_empty() && !is_deleted(item.value));
-            self.dropped_bytes += values.map(|item| item_bytes(item.key, item.value)).sum::<u64>();
+            self.dropped_bytes += self.older.dropped_bytes(is_kept);
             self.older.pass();
             if room == Room::Flush || self.slice_bytes >= SLICE_BYTES {
                 self.rest().await?;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use runtime::Disk;
 
-use super::error::FlushError;
+use crate::compaction::error::FlushError;
 use crate::file::builder::{Builder, ItemError};
 use crate::machine::frozen::SaveSink;
 

@@ -16,6 +16,7 @@ use crate::error::SnapshotError;
 use crate::folder::limits::Limits;
 use crate::folder::registry::{FileStatus, Refused, Registry, Use};
 use crate::format::manifest::Manifest;
+use crate::format::manifest::{FileReference, Run};
 use crate::format::name::{SnapshotName, Stage};
 
 pub use crate::folder::registry::Guard;
@@ -194,12 +195,39 @@ impl<D: Disk> Folder<D> {
 
     /// What the files of all published states take, in bytes.
     pub fn live_bytes(&self) -> u64 {
-        self.registry.borrow().live_bytes()
+        self.registry.borrow().manifests().map(Manifest::bytes).sum()
+    }
+
+    pub(crate) fn has(&self, name: SnapshotName) -> bool {
+        self.registry.borrow().has(name)
+    }
+
+    /// The same without compression.
+    pub fn plain_bytes(&self) -> u64 {
+        self.registry.borrow().manifests().map(Manifest::plain_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// The files of some runs, each with its path.
+    pub(crate) fn located(&self, runs: &[Run]) -> Vec<Vec<(PathBuf, FileReference)>> {
+        runs.iter().map(|run| run.iter().map(|file| (self.path(file.name), *file)).collect()).collect()
+    }
+
+    /// Keeps published files while they are merged.
+    pub(crate) fn hold_runs(&self, runs: &[Run]) -> Vec<Guard> {
+        runs.iter()
+            .flatten()
+            .map(|file| self.hold(file.name, Use::Merging).expect("a published file is there"))
+            .collect()
     }
 
     /// All files, by name.
     pub fn status(&self) -> Vec<FileStatus> {
         self.registry.borrow().status()
+    }
+
+    /// Whether [`Folder::collect`] has work, and is not under way.
+    pub fn has_garbage(&self) -> bool {
+        self.registry.borrow().has_garbage()
     }
 
     /// Deletes what is neither live nor used. To be called in the background after `publish` and after a guard
@@ -249,6 +277,17 @@ pub struct Slot<D: Disk> {
 }
 
 impl<D: Disk> Slot<D> {
+    /// Stands for a slot that the owner of `dir` holds, perhaps on another thread.
+    pub(crate) fn lent(disk: &D, dir: &Path, name: SnapshotName) -> Slot<D> {
+        let mut registry = Registry::new(Limits::default());
+        registry.add(name, Stage::Building, Use::Building);
+        Slot {
+            disk: disk.clone(),
+            dir: dir.into(),
+            guard: Guard::of_counted(Rc::new(registry.into()), name, Use::Building),
+        }
+    }
+
     /// The name the file will have.
     pub fn name(&self) -> SnapshotName {
         self.guard.name()

@@ -24,7 +24,7 @@ pub enum Use {
     Installing,
     /// Answering reads.
     Serving,
-    /// Being merged into a newer file by a save.
+    /// Being merged into a newer file by a flush or a compaction.
     Merging,
     /// One of several files of a snapshot that is being sent, which another one counts for.
     SendingBeside,
@@ -99,14 +99,18 @@ impl Registry {
         self.admit(usage)?;
         let of_id = |build| SnapshotName { group, id, build };
         let newest = self.files.range(of_id(0)..=of_id(u32::MAX)).next_back();
-        let named = self.manifests.get(&group).map(|manifest| &manifest.runs[..]).unwrap_or_default();
-        let named = named.iter().map(|run| run.name).filter(|name| name.id == id).max();
+        let named = self.manifests.get(&group).into_iter().flat_map(Manifest::files);
+        let named = named.map(|run| run.name).filter(|name| name.id == id).max();
         let taken = newest.map(|(name, _)| *name).max(named);
         let build = taken.map_or(0, |name| name.build.checked_add(1).expect("fewer than 2^32 builds"));
-        let name = of_id(build);
+        Ok(self.add(of_id(build), stage, usage))
+    }
+
+    /// Adds a new file with one use.
+    pub fn add(&mut self, name: SnapshotName, stage: Stage, usage: Use) -> SnapshotName {
         self.files
             .insert(name, Entry { stage, live: false, leaving: false, uses: BTreeMap::from([(usage, 1)]) });
-        Ok(name)
+        name
     }
 
     /// Counts one more use of a complete file.
@@ -151,7 +155,7 @@ impl Registry {
     pub fn publish(&mut self, manifest: &Manifest) -> Vec<SnapshotName> {
         self.retire(manifest.group);
         let mut missing = Vec::new();
-        for run in &manifest.runs {
+        for run in manifest.files() {
             match self.files.get_mut(&run.name) {
                 Some(entry) if entry.stage == Stage::Complete && !entry.leaving => entry.live = true,
                 _ => missing.push(run.name),
@@ -171,13 +175,22 @@ impl Registry {
         }
     }
 
-    /// What the files that manifests name take.
-    pub fn live_bytes(&self) -> u64 {
-        self.manifests.values().flat_map(|manifest| &manifest.runs).map(|run| run.bytes).sum()
+    /// The published manifests.
+    pub fn manifests(&self) -> impl Iterator<Item = &Manifest> {
+        self.manifests.values()
     }
 
     pub fn manifest(&self, group: GroupId) -> Option<&Manifest> {
         self.manifests.get(&group)
+    }
+
+    pub fn has_garbage(&self) -> bool {
+        self.files.values().any(|entry| !entry.live && entry.uses.is_empty())
+            && !self.files.values().any(|entry| entry.leaving)
+    }
+
+    pub fn has(&self, name: SnapshotName) -> bool {
+        self.files.contains_key(&name)
     }
 
     /// One file that is neither live nor used, for removal; nobody can begin to use it now.

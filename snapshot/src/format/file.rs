@@ -2,13 +2,13 @@
 
 use bytemuck::{Pod, Zeroable};
 
-/// The version this code writes, and the only one it reads so far.
-pub const VERSION: u32 = 1;
+/// The newest version of the format. All earlier ones are read too.
+pub const VERSION: u32 = 2;
 /// First bytes of a file.
 pub const HEADER_MAGIC: [u8; 8] = *b"RINGSNAP";
 /// First bytes of the footer.
 pub const FOOTER_MAGIC: [u8; 8] = *b"RINGTAIL";
-/// Data blocks start on multiples of this, and a file's size is one.
+/// A file's size is a multiple of this, and so is the start of each block in version 1.
 pub const PAGE_BYTES: usize = 4096;
 /// What the checksum table counts in, and the unit in which a builder writes.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -20,6 +20,45 @@ pub const KEY_BYTES_MAX: usize = 64 * 1024 + 256;
 pub const VALUE_BYTES_MAX: usize = (16 << 20) + 64 * 1024;
 /// The longest membership.
 pub const MEMBERSHIP_BYTES_MAX: usize = 64 * 1024;
+
+/// A larger block is never compressed.
+pub(crate) const COMPRESSIBLE_BYTES_MAX: usize = 256 << 10;
+/// What an uncompressed file spends on an item beside its key and value: lengths, offset, tag and filter bits.
+pub(crate) const ITEM_OVERHEAD_BYTES: usize = 12;
+
+/// How a file stores its blocks. A block that does not shrink stays raw in any file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Encoding {
+    /// Version 1: raw, and each block begins on a page.
+    Padded = 0,
+    /// Raw, without gaps.
+    Raw = 1,
+    /// Compressed by LZ4.
+    Lz4 = 2,
+    /// Compressed by Zstandard.
+    Zstd = 3,
+}
+
+impl Encoding {
+    pub(crate) fn of(byte: u8) -> Option<Encoding> {
+        [Encoding::Padded, Encoding::Raw, Encoding::Lz4, Encoding::Zstd].get(usize::from(byte)).copied()
+    }
+
+    pub(crate) fn version(self) -> u32 {
+        if self == Encoding::Padded { 1 } else { 2 }
+    }
+
+    /// Whether blocks may be compressed.
+    pub fn compresses(self) -> bool {
+        self > Encoding::Raw
+    }
+}
+
+/// Blocks begin on a multiple of this in a version of the format.
+pub(crate) fn block_align(version: u32) -> usize {
+    if version == 1 { PAGE_BYTES } else { 1 }
+}
 
 /// Lengths of the key and the value in front of each item.
 pub(crate) const ITEM_HEADER_BYTES: usize = 8;
@@ -72,7 +111,9 @@ pub(crate) struct IndexEntry {
     pub key_offset: u64,
     pub block_bytes: u32,
     pub key_bytes: u32,
-    pub items: u32,
+    pub items: u16,
+    /// The size of the decompressed block, rounded up. 0: it is stored raw.
+    pub plain_kib: u16,
     /// Where the block's filter begins, in blocks of 32 bytes.
     pub filter_start: u32,
 }
@@ -88,8 +129,11 @@ pub(crate) struct MetaHeader {
     pub membership_bytes: u32,
     pub first_key_bytes: u32,
     pub last_key_bytes: u32,
-    pub zero_a: u32,
-    pub zero_b: u64,
+    pub encoding: u8,
+    pub has_tombstones: u8,
+    pub zero_a: u16,
+    pub build: u32,
+    pub zero_b: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
@@ -112,7 +156,9 @@ pub(crate) struct Footer {
     pub filter_checksum: u32,
     pub meta_checksum: u32,
     pub table_checksum: u32,
-    pub zero: [u32; 3],
+    /// The last of the blocks have only keys and the fronts of their values.
+    pub key_blocks: u32,
+    pub zero: [u32; 2],
     pub checksum: u32,
 }
 
@@ -137,6 +183,17 @@ const _: () = {
     assert!(BLOCK_BYTES <= u16::MAX as usize + 1);
     assert!(CHUNK_BYTES.is_multiple_of(PAGE_BYTES));
 };
+
+impl IndexEntry {
+    pub fn is_compressed(&self) -> bool {
+        self.plain_kib > 0
+    }
+
+    /// The size of the block in memory, at most.
+    pub fn plain_bytes(&self) -> usize {
+        if self.is_compressed() { usize::from(self.plain_kib) << 10 } else { self.block_bytes as usize }
+    }
+}
 
 impl FileHeader {
     pub fn sealed(mut self) -> FileHeader {

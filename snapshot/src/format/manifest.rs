@@ -6,24 +6,38 @@ use raft::{EntryId, GroupId, Index, Term};
 use crate::format::file::{MEMBERSHIP_BYTES_MAX, read_pod};
 use crate::format::name::SnapshotName;
 
-/// The most runs a snapshot consists of.
-pub const FILES_MAX: usize = 8;
+/// The most files of a checkpoint.
+pub const FILES_MAX: usize = 16_384;
+/// The most files that a manifest of version 0 has, which releases up to 0.3.0 read.
+pub const RELEASED_FILES_MAX: usize = 8;
 
+/// No sum of sizes overflows below this.
+const FILE_BYTES_MAX: u64 = 1 << 48;
 const MAGIC: [u8; 4] = *b"RSMF";
-const VERSION: u32 = 0;
+const VERSION: u32 = 1;
 
 /// One file of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileReference {
     /// The file.
     pub name: SnapshotName,
-    /// Where in the file the run starts; always 0 in version 0, where each file holds one run.
-    pub offset: u64,
-    /// The run's size.
+    /// Its size.
     pub bytes: u64,
+    /// About the size that it would have without compression. Where that is not known, it equals `bytes`.
+    pub plain_bytes: u64,
     /// Its footer's checksum, which covers all of it.
     pub checksum: u32,
 }
+
+impl FileReference {
+    /// A file of which only its name, its size and its checksum are known.
+    pub fn new(name: SnapshotName, bytes: u64, checksum: u32) -> FileReference {
+        FileReference { name, bytes, plain_bytes: bytes, checksum }
+    }
+}
+
+/// Files whose ranges of keys follow each other without overlap.
+pub type Run = Vec<FileReference>;
 
 /// The body of the log's snapshot record: once that is durable, this is the group's state at `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,9 +48,9 @@ pub struct Manifest {
     pub id: EntryId,
     /// The membership in force at that entry, at most [`MEMBERSHIP_BYTES_MAX`]; opaque here.
     pub membership: Vec<u8>,
-    /// The runs, newest first, 1 to [`FILES_MAX`].
-    pub runs: Vec<FileReference>,
-    /// About how many bytes of these files are deleted or replaced by newer ones. Releases before 0.3.0 read only 0.
+    /// The runs, newest first, with 1 to [`FILES_MAX`] files in all.
+    pub runs: Vec<Run>,
+    /// About how many plain bytes of these files are deleted or replaced by newer ones. Releases before 0.3.0 read only 0.
     pub dead_bytes: u64,
 }
 
@@ -69,11 +83,11 @@ struct Header {
 struct SortedFile {
     index: u64,
     term: u64,
-    offset: u64,
+    saved_bytes: u64,
     bytes: u64,
     build: u32,
     checksum: u32,
-    zero: u64,
+    continues_run: u64,
 }
 
 const HEADER_BYTES: usize = size_of::<Header>();
@@ -85,9 +99,25 @@ const _: () = assert!(HEADER_BYTES == 48 && RUN_BYTES == 48 && CHECKSUM_END == 1
 pub const MANIFEST_BYTES_MAX: usize = HEADER_BYTES + FILES_MAX * RUN_BYTES + MEMBERSHIP_BYTES_MAX;
 
 impl Manifest {
+    /// Its files. Of those that have a key, the first has its value.
+    pub fn files(&self) -> impl DoubleEndedIterator<Item = &FileReference> + Clone {
+        self.runs.iter().flatten()
+    }
+
     /// The size of its files.
     pub fn bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.bytes).sum()
+        self.files().map(|file| file.bytes).fold(0, u64::saturating_add)
+    }
+
+    /// The same without compression.
+    pub fn plain_bytes(&self) -> u64 {
+        self.files().map(|file| file.plain_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Whether version 0 can express it.
+    pub fn has_released_form(&self) -> bool {
+        self.runs.len() <= RELEASED_FILES_MAX
+            && self.runs.iter().all(|run| matches!(run[..], [file] if file.plain_bytes == file.bytes))
     }
 
     /// The bytes, as `FORMAT.md` has them.
@@ -96,30 +126,33 @@ impl Manifest {
     ///
     /// When a bound named at the fields is exceeded.
     pub fn encode(&self) -> Vec<u8> {
-        assert!((1..=FILES_MAX).contains(&self.runs.len()), "1 to {FILES_MAX} runs");
+        let files = self.files().count();
+        assert!((1..=FILES_MAX).contains(&files), "1 to {FILES_MAX} files");
         assert!(self.membership.len() <= MEMBERSHIP_BYTES_MAX, "a membership is small");
         let header = Header {
             magic: MAGIC,
-            version: VERSION,
+            version: if self.has_released_form() { 0 } else { VERSION },
             checksum: 0,
             group: self.group.0,
             index: self.id.index.0,
             term: self.id.term.0,
             membership_bytes: u32::try_from(self.membership.len()).expect("bounded above"),
-            runs: u32::try_from(self.runs.len()).expect("bounded above"),
+            runs: u32::try_from(files).expect("bounded above"),
             dead_bytes: self.dead_bytes,
         };
         let mut out = bytemuck::bytes_of(&header).to_vec();
-        for FileReference { name, offset, bytes, checksum } in &self.runs {
+        for (place, FileReference { name, bytes, plain_bytes, checksum }) in
+            self.runs.iter().flat_map(|run| run.iter().enumerate())
+        {
             assert!(name.group == self.group && name.id <= self.id, "a run is part of its group's state");
             let run = SortedFile {
                 index: name.id.index.0,
                 term: name.id.term.0,
-                offset: *offset,
+                saved_bytes: plain_bytes - bytes,
                 bytes: *bytes,
                 build: name.build,
                 checksum: *checksum,
-                zero: 0,
+                continues_run: u64::from(place > 0),
             };
             out.extend_from_slice(bytemuck::bytes_of(&run));
         }
@@ -140,7 +173,7 @@ impl Manifest {
         let header: Header = read_pod(bytes).ok_or(bad(bytes.len(), "it is cut off"))?;
         ensure(header.magic == MAGIC, 0, "the magic is wrong")?;
         ensure(header.checksum == crc32fast::hash(&bytes[CHECKSUM_END..]), 8, "the checksum does not match")?;
-        ensure(header.version == VERSION, 4, "the version is newer than this program")?;
+        ensure(header.version <= VERSION, 4, "the version is newer than this program")?;
         let runs = usize::try_from(header.runs).unwrap_or(usize::MAX);
         ensure((1..=FILES_MAX).contains(&runs), 36, "the number of runs is out of bounds")?;
         let membership_bytes = usize::try_from(header.membership_bytes).unwrap_or(usize::MAX);
@@ -150,29 +183,34 @@ impl Manifest {
 
         let group = GroupId(header.group);
         let id = EntryId { term: Term(header.term), index: Index(header.index) };
-        let mut references = Vec::with_capacity(runs);
+        let mut references: Vec<Run> = Vec::new();
         for (number, bytes) in bytes[HEADER_BYTES..runs_end].chunks_exact(RUN_BYTES).enumerate() {
             let at = HEADER_BYTES + number * RUN_BYTES;
             let run: SortedFile = bytemuck::pod_read_unaligned(bytes);
             let run_id = EntryId { term: Term(run.term), index: Index(run.index) };
-            ensure(run.zero == 0, at + 40, "reserved bytes are not zero")?;
-            ensure(run.offset == 0, at + 16, "a run does not start at the front of its file")?;
+            let plain_bytes = run
+                .bytes
+                .checked_add(run.saved_bytes)
+                .filter(|bytes| *bytes <= FILE_BYTES_MAX)
+                .ok_or(bad(at + 16, "a size is out of bounds"))?;
             ensure(run_id <= id, at, "a run is newer than the snapshot")?;
             let name = SnapshotName { group, id: run_id, build: run.build };
-            references.push(FileReference {
-                name,
-                offset: run.offset,
-                bytes: run.bytes,
-                checksum: run.checksum,
-            });
+            let file = FileReference { name, bytes: run.bytes, plain_bytes, checksum: run.checksum };
+            match (run.continues_run, references.last_mut()) {
+                (0, _) => references.push(vec![file]),
+                (1, Some(run)) => run.push(file),
+                _ => return Err(bad(at + 40, "a file belongs to no run")),
+            }
         }
-        Ok(Manifest {
+        let manifest = Manifest {
             group,
             id,
             membership: bytes[runs_end..].to_vec(),
             runs: references,
             dead_bytes: header.dead_bytes,
-        })
+        };
+        ensure(manifest.has_released_form() == (header.version == 0), 4, "the files do not fit the version")?;
+        Ok(manifest)
     }
 }
 
@@ -187,11 +225,11 @@ mod tests {
     fn manifest() -> Manifest {
         let run = |term, index, build| FileReference {
             name: SnapshotName { group: GroupId(3), id: id(term, index), build },
-            offset: 0,
+            plain_bytes: 16_384,
             bytes: 8192 * u64::from(build + 1),
             checksum: 0xdead_beef,
         };
-        let runs = vec![run(7, 42, 1), run(6, 40, 0)];
+        let runs = vec![vec![run(7, 42, 1), run(5, 9, 1)], vec![run(6, 40, 0)]];
         Manifest { group: GroupId(3), id: id(7, 42), membership: b"1,2,3".to_vec(), runs, dead_bytes: 70_000 }
     }
 

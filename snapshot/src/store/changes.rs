@@ -6,12 +6,18 @@ use std::ops::Bound;
 use raft::Index;
 
 use super::layers::{Store, UNCOMMITTED};
-use super::tombstones::{DELETED, RangeTombstones, is_deleted};
+use super::walk::Way;
 use super::walk::{Ends, Items, Source, end_of, start_of};
 use crate::cache::lookups::NotYet;
+use crate::file::reader::Detail;
+use crate::format::tombstones::{DELETED, RangeTombstones, is_deleted};
 
 /// A range with more entries than this gets a range tombstone. Smaller ones are deleted key by key.
 const FEW_ENTRIES: usize = 32;
+/// The same while the store has many range tombstones: a millisecond of work.
+const FEW_ENTRIES_CROWDED: usize = 1024;
+/// They stand in the head, which is one value. Beyond this size every range is deleted key by key.
+const TOMBSTONES_BYTES_MAX: usize = crate::format::file::VALUE_BYTES_MAX / 2;
 
 /// Changes above a store.
 #[derive(Debug, Default)]
@@ -35,7 +41,7 @@ impl Changes {
 
     /// The keys of a range, with these changes.
     pub fn range<'a>(&'a self, store: &'a Store, ends: Ends<'_>, descending: bool) -> Items<'a> {
-        store.range_below(Some((Source::Changes(&self.keys), &self.ranges)), ends, descending)
+        store.range_below(Some((Source::Changes(&self.keys), &self.ranges)), ends, Way::of(descending))
     }
 
     /// Gives a key a value, whose first byte is not zero.
@@ -58,9 +64,16 @@ impl Changes {
             + self.ranges.bytes()
             + start.len()
             + end.as_ref().map_or(0, Vec::len);
-        let few = if bytes < RangeTombstones::BYTES_MAX { FEW_ENTRIES } else { usize::MAX - 1 };
-        let entries: Vec<_> =
-            self.range(store, ends, false).entries().take(few + 1).collect::<Result<_, _>>()?;
+        let few = match bytes {
+            0..RangeTombstones::BYTES_MAX => FEW_ENTRIES,
+            RangeTombstones::BYTES_MAX..TOMBSTONES_BYTES_MAX => FEW_ENTRIES_CROWDED,
+            _ => usize::MAX - 1,
+        };
+        let entries: Vec<_> = store
+            .range_below(Some((Source::Changes(&self.keys), &self.ranges)), ends, Way::Up(Detail::Briefs))
+            .entries()
+            .take(few + 1)
+            .collect::<Result<_, _>>()?;
         if entries.len() <= few {
             let live = entries.into_iter().filter(|(_, value)| !is_deleted(value));
             let keys: Vec<Vec<u8>> = live.map(|(key, _)| key.to_vec()).collect();

@@ -1,13 +1,14 @@
 //! How a store follows its checkpoints: it opens one, hands its memtable to the next flush, and tidies up afterwards.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::image::Image;
 use super::layers::{Immutable, Store};
 use super::memtable::Sought;
 use super::saved::Saved;
-use super::tombstones::{RangeTombstones, is_deleted};
-use crate::compaction::plan::OLDEST_PARTS;
+use crate::compaction::policy::OLDEST_PARTS;
+use crate::format::tombstones::{RangeTombstones, is_deleted};
 use crate::machine::frozen::{Frozen, Progress};
 
 /// The background work that a state has left, from the least urgent.
@@ -34,6 +35,7 @@ impl Store {
             self.rows.tombstones = tombstones;
         }
         self.prune_tombstones(&files);
+        self.saved_ranges = Arc::new(self.rows.tombstones.clone());
         self.rows.set_files(files, false);
     }
 
@@ -47,6 +49,7 @@ impl Store {
 
     /// Takes back the range tombstones of a file's head, before the [entries](Self::restore) of that file and after those of the older ones.
     pub fn restore_ranges(&mut self, tombstones: &RangeTombstones) {
+        self.saved_ranges = Arc::new(tombstones.clone());
         let known = self.rows.tombstones.newest();
         for (span, index) in tombstones.iter().filter(|(_, index)| *index > known) {
             self.delete_span(span, index);
@@ -56,6 +59,25 @@ impl Store {
     /// The deleted ranges. A machine that deletes ranges writes them into its head before each flush.
     pub fn range_tombstones(&self) -> &RangeTombstones {
         &self.rows.tombstones
+    }
+
+    /// Those of its checkpoint. A compaction may apply no later one, as a start replays the log from there.
+    pub fn saved_ranges(&self) -> Arc<RangeTombstones> {
+        runtime::mutant!("compaction.forgets_ranges" => return Arc::default());
+        Arc::clone(&self.saved_ranges)
+    }
+
+    /// Whether it has the files of its checkpoint open.
+    pub fn reads_files(&self) -> bool {
+        self.rows.files.is_some()
+    }
+
+    /// Reads from these files, which a compaction has made of the same checkpoint.
+    pub fn follow_compaction(&mut self, files: Saved) {
+        if self.reads_files() {
+            self.prune_tombstones(&files);
+            self.rows.set_files(files, false);
+        }
     }
 
     /// Makes the memtable immutable, and answers its image for a flush.
@@ -70,9 +92,10 @@ impl Store {
         let (is_whole, has_tombstones) =
             (std::mem::take(&mut self.is_whole), std::mem::take(&mut self.has_tombstones));
         let (tombstones, bytes) =
-            (self.rows.tombstones.clone(), table.saved_bytes() + self.reclaimed_bytes());
+            (Arc::new(self.rows.tombstones.clone()), table.saved_bytes() + self.reclaimed_bytes());
         let hidden_bytes = std::mem::take(&mut self.hidden_bytes);
         let index = tombstones.newest();
+        self.flushing_ranges = Some(Arc::clone(&tombstones));
         self.immutable = Some(Immutable {
             table: Rc::clone(&table),
             index,
@@ -93,11 +116,13 @@ impl Store {
     /// The bytes of all files, once deleted ranges are so much of them that all are to be merged; else 0.
     fn reclaimed_bytes(&self) -> u64 {
         let Some(files) = &self.rows.files else { return 0 };
-        let hidden = self.rows.tombstones.iter().flat_map(|((start, end), index)| {
-            let older = files.files.iter().filter(move |open| open.index() < index);
-            older.map(move |open| open.file.bytes_between(start, end))
+        let hidden = self.rows.tombstones.iter().flat_map(|(span, index)| {
+            files
+                .files_within(span)
+                .filter(move |open| open.index() < index)
+                .map(move |open| open.bytes_within(span))
         });
-        if hidden.sum::<u64>() >= files.bytes() / OLDEST_PARTS { files.bytes() } else { 0 }
+        if hidden.sum::<u64>() >= files.plain_bytes() / OLDEST_PARTS { files.plain_bytes() } else { 0 }
     }
 
     /// Whether it reads from files: when it is fresh, and when the flush under way makes more rows than fit.
@@ -107,6 +132,9 @@ impl Store {
 
     /// The flush has ended: it is the checkpoint now, or it failed.
     pub fn flushed(&mut self, is_kept: bool) {
+        if let Some(ranges) = self.flushing_ranges.take().filter(|_| is_kept) {
+            self.saved_ranges = ranges;
+        }
         if let Some(immutable) = self.immutable.as_mut().filter(|immutable| immutable.is_kept.is_none()) {
             immutable.is_kept = Some(is_kept);
             self.is_whole |= immutable.is_whole && !is_kept;
@@ -126,10 +154,13 @@ impl Store {
         }
     }
 
+    /// Drops the range tombstones of a checkpoint that hide no key of its files.
     fn prune_tombstones(&mut self, files: &Saved) {
-        let mut oldest = files.files.last();
-        runtime::mutant!("store.range_tombstone_dropped_early" => oldest = files.files.first());
-        self.rows.tombstones.prune(oldest.map(|open| open.index()).unwrap_or_default());
+        let newest = files.id().unwrap_or_default().index;
+        let is_early = runtime::mutant!("store.range_tombstone_dropped_early");
+        self.rows.tombstones.prune(|span, index| {
+            index > newest || !is_early && files.files_within(span).any(|open| open.index() < index)
+        });
     }
 
     /// A file of the checkpoint is lost: all keys move into the memtable, and the next image is the whole state.

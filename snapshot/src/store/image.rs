@@ -2,9 +2,10 @@
 
 use std::ops::Bound;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::memtable::Memtable;
-use super::tombstones::{DELETED, RangeTombstones, is_deleted};
+use crate::format::tombstones::{DELETED, RangeTombstones, is_deleted};
 use crate::machine::frozen::{Frozen, IsDeleted, Progress, SaveSink};
 
 /// Longer values are handed out in parts.
@@ -13,7 +14,7 @@ const PART_BYTES_MAX: usize = 64 * 1024;
 /// An immutable memtable, and how far it is written.
 pub(super) struct Image {
     table: Rc<Memtable>,
-    tombstones: RangeTombstones,
+    tombstones: Arc<RangeTombstones>,
     /// What it weighs in the plan of a compaction.
     bytes: u64,
     /// Nothing lies below: deleted keys leave no trace.
@@ -25,7 +26,12 @@ pub(super) struct Image {
 }
 
 impl Image {
-    pub(super) fn new(table: Rc<Memtable>, tombstones: RangeTombstones, bytes: u64, is_whole: bool) -> Image {
+    pub(super) fn new(
+        table: Rc<Memtable>,
+        tombstones: Arc<RangeTombstones>,
+        bytes: u64,
+        is_whole: bool,
+    ) -> Image {
         Image { table, tombstones, bytes, is_whole, key: None, offset: None }
     }
 }

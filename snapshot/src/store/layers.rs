@@ -1,7 +1,9 @@
 //! Reads and writes through the layers of a store.
 
 use std::ops::Bound::Included;
+use std::ops::Bound::Unbounded;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use foldhash::fast::SeedableRandomState;
 use raft::Index;
@@ -9,16 +11,23 @@ use raft::Index;
 use super::item::{Item, Parts, ValueMut};
 use super::memtable::{Memtable, Sought, Spot, Spots};
 use super::rows::Rows;
+use super::saved::Saved;
 use super::segment::Segment;
-use super::tombstones::{RangeTombstones, Span};
+use super::walk::Way;
 use super::walk::{Ends, Items, Source};
 use crate::cache::lookups::NotYet;
-use crate::compaction::plan::item_bytes;
+use crate::compaction::policy::item_bytes;
+use crate::file::key_blocks::Brief;
+use crate::file::reader::Detail;
+use crate::format::tombstones::{RangeTombstones, Span};
 
 /// Where a command under way stands among the layers: above all entries.
 pub(super) const UNCOMMITTED: Index = Index(u64::MAX);
 /// Where the memtable and the rows stand. Deleted ranges are taken out of them at once.
 const CURRENT: Index = Index(u64::MAX - 1);
+
+/// [`Store::for_each`] lets its blocks go after this many bytes.
+const VISITED_BYTES_MAX: usize = 2 << 20;
 
 /// What memory says of a key: its value, that there is none, or that only a missing block tells.
 pub type Seen<'s> = Result<Option<&'s [u8]>, NotYet>;
@@ -38,6 +47,9 @@ pub struct Store {
     pub(super) is_fresh: bool,
     /// About how many bytes of the checkpoint were deleted or replaced since the last flush began.
     pub(super) hidden_bytes: u64,
+    /// The range tombstones of the checkpoint, and of the flush under way.
+    pub(super) saved_ranges: Arc<RangeTombstones>,
+    pub(super) flushing_ranges: Option<Arc<RangeTombstones>>,
     /// Items that are gone, and are freed slice by slice.
     pub(super) garbage: Vec<Segment>,
     /// A cleared immutable memtable that a flush may still read.
@@ -74,6 +86,8 @@ impl Store {
             has_tombstones: false,
             is_fresh: true,
             hidden_bytes: 0,
+            saved_ranges: Arc::default(),
+            flushing_ranges: None,
             garbage: Vec::new(),
             cleared: None,
         }
@@ -145,9 +159,10 @@ impl Store {
                 before => (sought.item(value), look(before)),
             }
         };
-        // A put without a look may well be of a new key, but a delete is meant for one that is there.
+        // Without a look the filters have said that the key is there.
+        let guessed = |(head, rest): Parts<'_>| item_bytes(sought.key, rest) + head.len() as u64;
         self.hidden_bytes +=
-            hidden.unwrap_or_else(|| value.map_or_else(|| self.rows.usual_item_bytes(), |_| 0));
+            hidden.unwrap_or_else(|| value.map_or_else(|| self.rows.usual_item_bytes(), guessed));
         item.set_covers();
         (item, seen)
     }
@@ -213,7 +228,7 @@ impl Store {
 
     /// The keys of a range with their values, ascending or `descending`.
     pub fn range(&self, ends: Ends<'_>, descending: bool) -> Items<'_> {
-        self.range_below(None, ends, descending)
+        self.range_below(None, ends, Way::of(descending))
     }
 
     /// The same below the keys and the range tombstones of a command under way.
@@ -221,9 +236,19 @@ impl Store {
         &'a self,
         above: Option<(Source<'a>, &'a RangeTombstones)>,
         ends: Ends<'_>,
-        descending: bool,
+        way: Way,
     ) -> Items<'a> {
-        let ((changes, tombstones), files) = (above.unzip(), self.rows.files.as_ref());
+        self.walk(above, self.rows.files.as_ref(), ends, way)
+    }
+
+    fn walk<'a>(
+        &'a self,
+        above: Option<(Source<'a>, &'a RangeTombstones)>,
+        files: Option<&'a Saved>,
+        ends: Ends<'_>,
+        way: Way,
+    ) -> Items<'a> {
+        let (changes, tombstones) = above.unzip();
         let in_memory = [
             changes.map(|changes| (changes, UNCOMMITTED)),
             Some((Source::Memtable(&self.memtable), CURRENT)),
@@ -233,7 +258,46 @@ impl Store {
         let in_files = files.into_iter().flat_map(|files| files.sources(files.lookups.access()));
         let (tombstones, lookups) =
             ([Some(&self.rows.tombstones), tombstones], files.map(|files| &files.lookups));
-        Items::new(in_memory.into_iter().flatten().chain(in_files), ends, descending, tombstones, lookups)
+        Items::new(in_memory.into_iter().flatten().chain(in_files), ends, way, tombstones, lookups)
+    }
+
+    /// The keys of a range, ascending, each with the front of its value. Of long values in compressed files it reads no more.
+    pub fn briefs<'a>(
+        &'a self,
+        ends: Ends<'_>,
+    ) -> impl Iterator<Item = Result<(&'a [u8], Brief<'a>), NotYet>> + use<'a> {
+        self.range_below(None, ends, Way::Up(Detail::Briefs)).briefs()
+    }
+
+    /// Visits all keys in order, for a tool. It holds few blocks at a time.
+    ///
+    /// # Errors
+    /// The first error of `visit`.
+    pub fn for_each<E>(&self, mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next.take() {
+            let (files, mut bytes) = (self.rows.files.clone(), 0);
+            for (key, value) in self
+                .walk(None, files.as_ref(), (Included(&from), Unbounded), Way::of(false))
+                .map_while(Result::ok)
+            {
+                if bytes >= VISITED_BYTES_MAX {
+                    next = Some(key.to_vec());
+                    break;
+                }
+                bytes += key.len() + value.len();
+                visit(key, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets go of the decompressed blocks that reads have borrowed from. The engine calls it after each turn.
+    #[inline]
+    pub fn release_blocks(&mut self) {
+        if let Some(files) = &mut self.rows.files {
+            files.release_blocks();
+        }
     }
 
     /// Where a key would be, for [`touch`](Self::touch).

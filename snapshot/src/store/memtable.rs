@@ -13,8 +13,8 @@ use smallvec::SmallVec;
 
 use super::item::{Item, Parts};
 use super::segment::{ITEM_BYTES, LEN_MAX, Segment};
-use super::tombstones::Span;
 use crate::file::hash::prefix;
+use crate::format::tombstones::Span;
 
 /// What an item takes in a file beside its key and value, about.
 const SAVED_ITEM_BYTES: u64 = 24;

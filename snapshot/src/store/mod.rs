@@ -10,7 +10,6 @@ mod memtable;
 mod rows;
 pub(crate) mod saved;
 mod segment;
-mod tombstones;
 mod walk;
 
 pub use changes::Changes;
@@ -18,5 +17,4 @@ pub use checkpoint::Maintenance;
 pub use item::{Parts, ValueMut};
 pub use layers::{Seen, Store};
 pub use memtable::{Spot, Spots};
-pub use tombstones::{RangeTombstones, is_deleted};
 pub use walk::{Ends, Items};

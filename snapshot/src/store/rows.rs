@@ -6,8 +6,8 @@ use foldhash::fast::SeedableRandomState;
 use super::item::Item;
 use super::memtable::{Memtable, Sought, Spot, bytes_of_saved};
 use super::saved::{Found, Saved};
-use super::tombstones::{RangeTombstones, Span, is_deleted};
 use crate::cache::lookups::NotYet;
+use crate::format::tombstones::{RangeTombstones, Span, is_deleted};
 
 /// Rows beside files get one part in so many of their memory. More made neither reads nor writes faster.
 const PARTS_WITH_FILES: u64 = 4;
@@ -76,16 +76,16 @@ impl Rows {
 
     /// The average size of an item in the files, for a key that is deleted without a look at it.
     pub(super) fn usual_item_bytes(&self) -> u64 {
-        self.files.as_ref().map_or(0, |files| files.bytes() / files.items().max(1))
+        self.files.as_ref().map_or(0, |files| files.plain_bytes() / files.items().max(1))
     }
 
     /// About how many bytes of the files lie in `span` and are not in a deleted range yet.
     pub(super) fn visible_bytes(&self, span: Span<'_>) -> u64 {
-        let files = self.files.iter().flat_map(|files| &files.files);
+        let files = self.files.iter().flat_map(|files| files.files_within(span));
         let visible = files.map(|open| {
             let deleted = self.tombstones.within(span).filter(|(_, index)| open.index() < *index);
-            let hidden: u64 = deleted.map(|((start, end), _)| open.file.bytes_between(start, end)).sum();
-            open.file.bytes_between(span.0, span.1).saturating_sub(hidden)
+            let hidden: u64 = deleted.map(|(span, _)| open.bytes_within(span)).sum();
+            open.bytes_within(span).saturating_sub(hidden)
         });
         visible.sum()
     }
@@ -113,7 +113,7 @@ impl Rows {
     /// Reads from these files from now on, and fills the table from them if they fit. A table that `was_complete` has
     /// outgrown its memory.
     pub(super) fn set_files(&mut self, files: Saved, was_complete: bool) {
-        let has_room = bytes_of_saved(files.items(), files.bytes()) <= self.bytes_max;
+        let has_room = bytes_of_saved(files.items(), files.plain_bytes()) <= self.bytes_max;
         self.fill = (has_room && !was_complete).then(|| self.fill.take().unwrap_or_default());
         self.files = Some(files);
     }

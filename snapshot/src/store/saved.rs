@@ -6,14 +6,19 @@ use std::rc::Rc;
 
 use raft::Index;
 
-use super::tombstones::RangeTombstones;
+use super::walk::Way;
 use super::walk::{Items, Source};
 use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
 use crate::cache::pager::Bytes;
 use crate::error::SnapshotError;
+use crate::file::hash::prefix;
+use crate::file::pins::Pins;
 use crate::file::reader::{Access, SortedFile};
+use crate::file::reader::{Detail, Reader};
 use crate::format::manifest::FileReference;
+use crate::format::tombstones::RangeTombstones;
+use crate::format::tombstones::Span;
 use crate::machine::frozen::CheckEntry;
 
 /// Background work has so many blocks loaded at a time: some milliseconds of reading.
@@ -31,14 +36,65 @@ pub(super) type Found<'a> = Option<(&'a [u8], Index)>;
 /// hears of that.
 #[derive(Clone, Debug)]
 pub struct Saved {
-    /// Newest first.
-    pub(crate) files: Vec<Rc<OpenFile>>,
+    version: Rc<Version>,
     pub(super) lookups: Lookups,
+    pins: Pins,
+}
+
+/// The open files of one checkpoint.
+#[derive(Debug)]
+struct Version {
+    /// Newest first. The files of a run follow each other by their keys.
+    runs: Vec<Vec<Rc<OpenFile>>>,
+    /// For each run, the prefixes of the first keys of its files.
+    prefixes: Vec<Vec<u64>>,
+    items: u64,
+    plain_bytes: u64,
 }
 
 impl Saved {
     pub(crate) fn new(files: Vec<Rc<OpenFile>>, lookups: Lookups) -> Saved {
-        Saved { files, lookups }
+        let runs: Vec<Vec<_>> = files
+            .chunk_by(|one, next| one.file.summary().precedes(next.file.summary()))
+            .map(<[_]>::to_vec)
+            .collect();
+        let version = Version {
+            prefixes: runs
+                .iter()
+                .map(|run| run.iter().map(|open| prefix(open.first_key())).collect())
+                .collect(),
+            runs,
+            items: files.iter().map(|open| open.file.summary().items).fold(0, u64::saturating_add),
+            plain_bytes: files.iter().map(|open| open.reference.plain_bytes).fold(0, u64::saturating_add),
+        };
+        Saved { version: Rc::new(version), lookups, pins: Pins::default() }
+    }
+
+    /// Newest first.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Rc<OpenFile>> {
+        self.version.runs.iter().flatten()
+    }
+
+    /// The files that may have keys of a span.
+    pub(super) fn files_within<'a>(
+        &'a self,
+        (start, end): Span<'a>,
+    ) -> impl Iterator<Item = &'a Rc<OpenFile>> {
+        self.version.runs.iter().flat_map(move |run| {
+            run[run.partition_point(|open| open.last_key() < start)..]
+                .iter()
+                .take_while(move |open| end.is_none_or(|end| open.first_key() < end))
+        })
+    }
+
+    /// Lets go of the decompressed blocks that were read.
+    #[inline]
+    pub(super) fn release_blocks(&mut self) {
+        self.pins.release();
+    }
+
+    pub(super) fn plain_bytes(&self) -> u64 {
+        self.version.plain_bytes
     }
 
     /// Maps files, newest first, for a tool that has verified them. Every lookup waits for its block.
@@ -80,7 +136,9 @@ impl Saved {
         if self.lookups.has_given_up() {
             return Err(NotYet);
         }
-        self.search(key, self.lookups.access()).or_else(|miss| self.lookups.missed(miss).map(|()| None))
+        let found = self.search(key, self.lookups.access());
+        self.lookups.count(found.is_err());
+        found.or_else(|miss| self.lookups.missed(miss).map(|()| None))
     }
 
     /// The same in resident blocks. Nothing is loaded for it.
@@ -92,11 +150,18 @@ impl Saved {
     }
 
     fn search(&self, key: &[u8], access: Access) -> Result<Found<'_>, Miss> {
-        for (number, open) in (1..).zip(&self.files) {
-            let found = match number == self.files.len() {
-                true => open.file.get_by(key, access),
+        let reader = Reader { access, pins: &self.pins };
+        for (number, run) in (1..).zip(&self.version.runs) {
+            let (prefixes, wanted) = (&self.version.prefixes[number - 1][1..], prefix(key));
+            let (below, to) = (
+                prefixes.partition_point(|first| *first < wanted),
+                prefixes.partition_point(|first| *first <= wanted),
+            );
+            let open = &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)];
+            let found = match number == self.version.runs.len() {
+                true => open.file.get_by(key, reader),
                 false if runtime::mutant!("store.reads_oldest_file") => continue,
-                false => open.file.get_filtered_by(key, access),
+                false => open.file.get_filtered_by(key, reader),
             };
             if let Some(value) = found.map_err(|error| Miss::of(error, open))? {
                 return Ok(Some((value, open.index())));
@@ -107,7 +172,7 @@ impl Saved {
 
     /// Whether no lookup misses.
     pub(super) fn is_resident(&self) -> bool {
-        self.files.iter().all(|open| open.is_resident())
+        self.files().all(|open| open.is_resident())
     }
 
     /// All keys from `key` on, ascending, each with its newest value. In a query or a look ahead it ends before what is not in memory
@@ -119,12 +184,21 @@ impl Saved {
     /// The keys from `key` on that `tombstones` do not hide.
     pub(super) fn walk<'a>(&'a self, key: &[u8], tombstones: Option<&'a RangeTombstones>) -> Items<'a> {
         let ends = (Bound::Included(key), Bound::Unbounded);
-        Items::new(self.sources(self.lookups.access()), ends, false, [tombstones, None], Some(&self.lookups))
+        Items::new(
+            self.sources(self.lookups.access()),
+            ends,
+            Way::Up(Detail::Values),
+            [tombstones, None],
+            Some(&self.lookups),
+        )
     }
 
     /// The files as layers of a walk.
     pub(super) fn sources(&self, access: Access) -> impl Iterator<Item = (Source<'_>, Index)> {
-        self.files.iter().map(move |open| (Source::File(open, access), open.index()))
+        self.version
+            .runs
+            .iter()
+            .map(move |run| (Source::Run(run, Reader { access, pins: &self.pins }), run[0].index()))
     }
 
     /// Says whether what was looked at last was not all in memory. Does not keep the files. Of tests.
@@ -137,9 +211,10 @@ impl Saved {
     /// All entries but those of the ranges that the head names as `deleted`, and nothing is noted; `None` if some are damaged. Of tests, which watch.
     #[doc(hidden)]
     pub fn peek(&self, deleted: impl FnOnce(&[u8]) -> RangeTombstones) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-        let head = self.search(b"", Access::Peek).ok()?;
+        let own = self.clone();
+        let head = own.search(b"", Access::Peek).ok()?;
         let (all, tombstones) = ((Bound::Unbounded, Bound::Unbounded), head.map(|(head, _)| deleted(head)));
-        Items::new(self.sources(Access::Peek), all, false, [tombstones.as_ref(), None], None)
+        Items::new(own.sources(Access::Peek), all, Way::Up(Detail::Values), [tombstones.as_ref(), None], None)
             .entries()
             .map(|entry| entry.ok().map(|(key, value)| (key.to_vec(), value.to_vec())))
             .collect()
@@ -148,17 +223,17 @@ impl Saved {
     /// The entry that the newest file stands at. Of tests.
     #[doc(hidden)]
     pub fn id(&self) -> Option<raft::EntryId> {
-        self.files.first().map(|open| open.reference.name.id)
+        self.files().next().map(|open| open.reference.name.id)
     }
 
     /// How long the files are, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.files.iter().map(|open| open.reference.bytes).sum()
+        self.files().map(|open| open.reference.bytes).sum()
     }
 
     /// How many entries they have, counting each that newer ones hide.
     pub fn items(&self) -> u64 {
-        self.files.iter().map(|open| open.file.summary().items).sum()
+        self.version.items
     }
 
     /// Looks at what is in memory and nothing else, for background work that can go on later. `Err`: something was missing, which

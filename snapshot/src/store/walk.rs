@@ -7,11 +7,14 @@ use std::rc::Rc;
 use raft::Index;
 
 use super::memtable::{self, Memtable};
-use super::tombstones::{DELETED, RangeTombstones, is_deleted};
 use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
 use crate::cache::pager::Bytes;
-use crate::file::reader::{Access, FileItems, FileItemsBack};
+use crate::file::key_blocks::Brief;
+use crate::file::reader::{Detail, Reader};
+use crate::file::reader::{FileItems, FileItemsBack};
+use crate::format::tombstones::Span;
+use crate::format::tombstones::{DELETED, RangeTombstones, is_deleted};
 
 /// The ends of a range of keys.
 pub type Ends<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
@@ -36,12 +39,26 @@ pub(super) fn end_of(to: Bound<&[u8]>) -> Option<Vec<u8>> {
     }
 }
 
+/// The direction of a walk, and what it reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    Up(Detail),
+    Down,
+}
+
+impl Way {
+    pub(super) fn of(descending: bool) -> Way {
+        if descending { Way::Down } else { Way::Up(Detail::Values) }
+    }
+}
+
 /// Sorted keys, some of them with a tombstone for a value.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
     Changes(&'a BTreeMap<Vec<u8>, Vec<u8>>),
     Memtable(&'a Memtable),
-    File(&'a Rc<OpenFile>, Access),
+    /// Files that follow each other by their keys.
+    Run(&'a [Rc<OpenFile>], Reader<'a>),
 }
 
 enum Cursor<'a> {
@@ -52,26 +69,51 @@ enum Cursor<'a> {
 }
 
 impl<'a> Source<'a> {
-    fn seek(self, first: Bound<&[u8]>, descending: bool) -> Result<Cursor<'a>, Miss> {
-        let ends = if descending { (Unbounded, first) } else { (first, Unbounded) };
+    /// The further files of a run, each with the key at which a walk enters it.
+    fn next_files(&self, way: Way) -> impl Iterator<Item = (&'a [u8], Index)> + use<'a> {
+        let run = if let Source::Run(run, _) = *self { run } else { &[] };
+        (1..run.len()).map(move |step| match way {
+            Way::Up(_) => (run[step].first_key(), run[step].index()),
+            Way::Down => (run[run.len() - 1 - step].last_key(), run[run.len() - 1 - step].index()),
+        })
+    }
+
+    /// A cursor from `first` on. A run then keeps only the files beyond that of the cursor, and that one.
+    fn seek(&mut self, first: Bound<&[u8]>, way: Way) -> Result<Cursor<'a>, Miss> {
+        let ends = if way == Way::Down { (Unbounded, first) } else { (first, Unbounded) };
         match self {
             Source::Changes(changes) => Ok(Cursor::Changes(changes.range::<[u8], _>(ends))),
             Source::Memtable(table) => Ok(Cursor::Memtable(table.range(ends))),
-            Source::File(open, access) => {
-                let cursor = if descending {
+            Source::Run(run, reader) => match way {
+                Way::Up(detail) => {
+                    let start = start_of(first);
+                    *run = &run[run[..run.len() - 1].partition_point(|open| open.last_key() < &start[..])..];
+                    let open = &run[0];
                     open.file
-                        .items_below_by(end_of(first).as_deref(), access)
+                        .items_from_by(&start, detail, *reader)
+                        .map(|items| Cursor::Up(items, open))
+                        .map_err(|error| Miss::of(error, open))
+                }
+                Way::Down => {
+                    let end = end_of(first);
+                    *run = &run[..=run[1..]
+                        .partition_point(|open| end.as_deref().is_none_or(|end| open.first_key() < end))];
+                    let open = &run[run.len() - 1];
+                    open.file
+                        .items_below_by(end.as_deref(), *reader)
                         .map(|items| Cursor::Down(items, open))
-                } else {
-                    open.file.items_from_by(&start_of(first), access).map(|items| Cursor::Up(items, open))
-                };
-                cursor.map_err(|error| Miss::of(error, open))
-            }
+                        .map_err(|error| Miss::of(error, open))
+                }
+            },
         }
     }
 }
 
 impl<'a> Cursor<'a> {
+    fn file(&self) -> Option<&'a OpenFile> {
+        if let Cursor::Up(_, open) | Cursor::Down(_, open) = *self { Some(open) } else { None }
+    }
+
     #[inline]
     fn next(&mut self, descending: bool) -> Result<Option<Pair<'a>>, Miss> {
         let (item, open) = match self {
@@ -92,7 +134,7 @@ impl<'a> Cursor<'a> {
 
 struct Layer<'a> {
     source: Source<'a>,
-    /// The entry that it stands at, for range tombstones.
+    /// The entry that it stands at, for range tombstones. Each file of a run has its own.
     index: Index,
     cursor: Cursor<'a>,
     next: Option<Pair<'a>>,
@@ -101,7 +143,7 @@ struct Layer<'a> {
 /// What the layers of a walk share.
 struct Course<'a> {
     last: Bound<Vec<u8>>,
-    descending: bool,
+    way: Way,
     /// Of the store, and of a command under way.
     tombstones: [Option<&'a RangeTombstones>; 2],
 }
@@ -109,7 +151,7 @@ struct Course<'a> {
 impl<'a> Course<'a> {
     #[inline]
     fn is_before(&self, key: &[u8], other: &[u8]) -> bool {
-        if self.descending { key > other } else { key < other }
+        if self.way == Way::Down { key > other } else { key < other }
     }
 
     #[inline]
@@ -125,21 +167,50 @@ impl<'a> Course<'a> {
     #[inline]
     fn advance(&self, layer: &mut Layer<'a>) -> Result<(), Miss> {
         layer.next = None;
-        while let Some(pair) = layer.cursor.next(self.descending)?.filter(|(key, _)| self.reaches(key)) {
-            let behind =
-                match self.tombstones.iter().flatten().find_map(|all| all.hiding(pair.0, layer.index)) {
-                    Some((start, _)) if self.descending => Excluded(start),
-                    Some((_, Some(end))) => Included(end),
-                    Some((_, None)) => break,
+        loop {
+            let behind = match layer.cursor.next(self.way == Way::Down)? {
+                Some((key, _)) if !self.reaches(key) => return Ok(()),
+                Some(pair) => match self.hiding(pair.0, layer) {
                     None => {
                         layer.next = Some(pair);
-                        break;
+                        return Ok(());
                     }
-                };
-            runtime::mark!("store.range_passed");
-            layer.cursor = layer.source.seek(behind, self.descending)?;
+                    Some(span) => self.behind(span, layer),
+                },
+                None => layer
+                    .source
+                    .next_files(self.way)
+                    .next()
+                    .map(|(key, _)| key)
+                    .filter(|key| self.reaches(key))
+                    .map(Included),
+            };
+            let Some(behind) = behind else { return Ok(()) };
+            layer.cursor = layer.source.seek(behind, self.way)?;
         }
-        Ok(())
+    }
+
+    #[inline]
+    fn hiding(&self, key: &[u8], layer: &Layer<'a>) -> Option<Span<'a>> {
+        let mut lists = self.tombstones.iter().flatten().filter(|all| all.bytes() > 0);
+        lists.find_map(|all| all.hiding(key, layer.cursor.file().map_or(layer.index, OpenFile::index)))
+    }
+
+    /// Where a layer goes on behind a deleted range. A further file may be newer than the deletion.
+    fn behind(&self, (start, end): Span<'a>, layer: &Layer<'a>) -> Option<Bound<&'a [u8]>> {
+        runtime::mark!("store.range_passed");
+        let mut within = layer
+            .source
+            .next_files(self.way)
+            .take_while(|(key, _)| start <= *key && end.is_none_or(|end| *key < end));
+        let is_hidden = |key, file| {
+            self.tombstones.iter().flatten().any(|all| all.hiding(key, file) == Some((start, end)))
+        };
+        match within.find(|(key, file)| !is_hidden(key, *file)) {
+            Some((key, _)) => Some(Included(key)),
+            None if self.way == Way::Down => Some(Excluded(start)),
+            None => end.map(Included),
+        }
     }
 }
 
@@ -154,6 +225,8 @@ pub struct Items<'a> {
     /// A block of each file that cannot go on: one round loads them all.
     misses: Vec<Miss>,
     passed_bytes: usize,
+    /// The last value came from a key block.
+    was_brief: bool,
 }
 
 impl<'a> Items<'a> {
@@ -161,15 +234,15 @@ impl<'a> Items<'a> {
     pub(super) fn new(
         sources: impl Iterator<Item = (Source<'a>, Index)>,
         (from, to): Ends<'_>,
-        descending: bool,
+        way: Way,
         tombstones: [Option<&'a RangeTombstones>; 2],
         lookups: Option<&'a Lookups>,
     ) -> Items<'a> {
-        let (first, last) = if descending { (to, from) } else { (from, to) };
-        let course = Course { last: last.map(<[u8]>::to_vec), descending, tombstones };
+        let (first, last) = if way == Way::Down { (to, from) } else { (from, to) };
+        let course = Course { last: last.map(<[u8]>::to_vec), way, tombstones };
         let (mut layers, mut misses) = (Vec::new(), Vec::new());
-        for (source, index) in sources {
-            let layer = source.seek(first, descending).and_then(|cursor| {
+        for (mut source, index) in sources {
+            let layer = source.seek(first, way).and_then(|cursor| {
                 let mut layer = Layer { source, index, cursor, next: None };
                 course.advance(&mut layer).map(|()| layer)
             });
@@ -178,7 +251,7 @@ impl<'a> Items<'a> {
                 Err(miss) => misses.push(miss),
             }
         }
-        Items { layers, course, lookups, misses, passed_bytes: 0 }
+        Items { layers, course, lookups, misses, passed_bytes: 0, was_brief: false }
     }
 
     /// The next key, also a deleted one.
@@ -187,7 +260,10 @@ impl<'a> Items<'a> {
             self.layers.clear();
             let misses = std::mem::take(&mut self.misses);
             let Some(lookups) = self.lookups else { return Some(Err(NotYet)) };
-            return lookups.walk_missed(misses, self.passed_bytes, self.course.descending).err().map(Err);
+            return lookups
+                .walk_missed(misses, self.passed_bytes, self.course.way == Way::Down)
+                .err()
+                .map(Err);
         }
         if self.lookups.is_some_and(Lookups::has_given_up) && !self.layers.is_empty() {
             self.layers.clear();
@@ -196,6 +272,8 @@ impl<'a> Items<'a> {
         let nexts = self.layers.iter().enumerate().filter_map(|(at, layer)| Some((layer.next?, at)));
         let ((key, value), newest) = nexts
             .reduce(|first, other| if self.course.is_before(other.0.0, first.0.0) { other } else { first })?;
+        self.was_brief = self.course.way == Way::Up(Detail::Briefs)
+            && self.layers[newest].cursor.file().is_some_and(|open| open.file.has_key_blocks());
         for (older, layer) in self.layers[newest..].iter_mut().enumerate() {
             if let Some((_, value)) = layer.next.filter(|(other, _)| older == 0 || *other == key) {
                 self.passed_bytes += key.len() + value.len();
@@ -210,6 +288,15 @@ impl<'a> Items<'a> {
     /// All keys, also deleted ones.
     pub(super) fn entries(mut self) -> impl Iterator<Item = Result<Pair<'a>, NotYet>> {
         std::iter::from_fn(move || self.next_entry())
+    }
+
+    /// The keys that exist, of a walk for [`Detail::Briefs`].
+    pub(super) fn briefs(mut self) -> impl Iterator<Item = Result<(&'a [u8], Brief<'a>), NotYet>> {
+        std::iter::from_fn(move || {
+            Some(self.next()?.map(|(key, value)| {
+                (key, if self.was_brief { Brief::decode(value) } else { Brief::whole(value) })
+            }))
+        })
     }
 }
 

@@ -113,7 +113,7 @@ fn what_a_machine_makes_of_missing_blocks_is_dropped_even_a_panic() {
 #[test]
 fn a_rotten_block_is_not_loaded() {
     let (mut group, files) = cold(&[2000], u64::MAX);
-    let path = files.files[0].file.path();
+    let path = files.files().next().unwrap().file.path();
     let mut bytes = group.disk.bytes(path);
     bytes[50_000] ^= 1;
     group.disk.put(path, &bytes);

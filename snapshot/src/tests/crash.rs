@@ -23,7 +23,7 @@ async fn two_saves(folder: &Folder<FakeDisk>, log: &mut Vec<Manifest>) -> Result
     Ok(())
 }
 
-fn generator(seed: u64) -> impl FnMut() -> bool {
+pub fn generator(seed: u64) -> impl FnMut() -> bool {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     move || {
         state ^= state << 13;
@@ -62,10 +62,9 @@ fn check_after_crash(disk: &FakeDisk, newest: Option<&Manifest>, context: &str) 
     let live: Vec<Manifest> = newest.cloned().into_iter().collect();
     let (folder, report) = open(disk, &live);
     assert!(report.missing.is_empty(), "{context}: {:?}", report.missing);
-    let named: Vec<String> =
-        live.iter().flat_map(|manifest| &manifest.runs).map(|run| run.name.file_name()).collect();
+    let named: Vec<String> = live.iter().flat_map(Manifest::files).map(|run| run.name.file_name()).collect();
     assert_eq!(disk.names(Path::new(DIR)), named, "{context}: nothing but the live file is left");
-    for reference in live.iter().flat_map(|manifest| &manifest.runs) {
+    for reference in live.iter().flat_map(Manifest::files) {
         run(async {
             let mut file = FileStream::open(disk, &folder.path(reference.name)).await.expect(context);
             file.expect(reference).expect(context);
@@ -77,7 +76,10 @@ fn check_after_crash(disk: &FakeDisk, newest: Option<&Manifest>, context: &str) 
     folder.publish(&manifest(id(30), &[&finished]));
     drop(finished);
     run(folder.collect()).expect(context);
-    assert_eq!(disk.names(Path::new(DIR)), [folder.manifest(GROUP).expect(context).runs[0].name.file_name()]);
+    assert_eq!(
+        disk.names(Path::new(DIR)),
+        [folder.manifest(GROUP).expect(context).runs[0][0].name.file_name()]
+    );
 }
 
 /// A large file is synced while it is written, and a disk says only once that it lost something.

@@ -13,7 +13,10 @@ use crate::{Changes, FlushError, Flushed, Merges};
 const KEYS: u32 = 4000;
 
 fn flush(group: &mut Group, merges: Merges) -> Result<Flushed, FlushError> {
-    let flushed = run(group.begin_flush().merging(merges).run(spec(), Rc::new(|_| Box::pin(async {}))));
+    let flushed = run(group
+        .begin_flush()
+        .merging(merges, crate::Reach::ALL)
+        .run(crate::BuildSpec { encoding: crate::Encoding::Raw, ..spec() }, Rc::new(|_| Box::pin(async {}))));
     group.store.flushed(flushed.is_ok());
     flushed.iter().for_each(|flushed| group.loader.folder.publish(&flushed.manifest));
     flushed
@@ -51,7 +54,7 @@ fn a_second_flush_at_one_entry_takes_the_place_of_the_first() {
     for number in 0..3 {
         group.index = 1;
         group.store.delete(&key(number));
-        let files = flush(&mut group, Merges::Fewest).unwrap().manifest.runs;
+        let files = flush(&mut group, Merges::Fewest).unwrap().manifest.runs.concat();
         assert_eq!(Vec::from_iter(files.iter().map(|file| file.name.id.index)), [Index(2), Index(1)]);
     }
 }

@@ -60,15 +60,16 @@ fn readers_still_read_it() {
 /// Such a file is not damaged: nothing may be healed in its place.
 #[test]
 fn a_file_of_another_version_is_refused_as_such() {
-    for version in [0u32, 2] {
+    for version in [0u32, 3] {
         let mut bytes = GOLDEN.to_vec();
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         let sum = crc32fast::hash(&bytes[..60]);
         bytes[60..64].copy_from_slice(&sum.to_le_bytes());
         let error = SortedFile::open(&bytes[..], Path::new("v.run")).err().expect("it is refused");
         assert!(!error.is_corrupt(), "{error}");
-        let said =
-            format!("v.run: is of version {version} of the snapshot format; this program reads version 1");
+        let said = format!(
+            "v.run: is of version {version} of the snapshot format; this program reads up to version 2"
+        );
         assert_eq!(error.to_string(), said);
     }
 }
@@ -139,12 +140,12 @@ fn it_is_what_the_format_text_says() {
 #[test]
 fn manifests_keep_their_bytes() {
     let name: SnapshotName = "g3-i42-t7-b1".parse().unwrap();
-    let run = crate::FileReference { name, offset: 0, bytes: 0x3000, checksum: 0xaabb_ccdd };
+    let run = crate::FileReference::new(name, 0x3000, 0xaabb_ccdd);
     let manifest = Manifest {
         group: name.group,
         id: name.id,
         membership: b"m".to_vec(),
-        runs: vec![run],
+        runs: vec![vec![run]],
         dead_bytes: 0,
     };
     let bytes = manifest.encode();

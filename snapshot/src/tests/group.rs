@@ -8,6 +8,7 @@ use crate::{
     Attempts, CheckEntry, Flush, Load, Loader, Maintenance, NotYet, OpenMode, Pager, RangeTombstones,
     RestoreError, Saved, SnapshotError, Store,
 };
+use crate::{BuildSpec, Compaction, Encoding, FlushError, Form, Merges, Reach, Rest, Terms};
 
 pub const REFUSED: &[u8] = b"refused";
 const CHECK: CheckEntry =
@@ -19,6 +20,9 @@ pub struct Group {
     pub store: Store,
     /// The last entry.
     pub index: u64,
+    pub encoding: Encoding,
+    /// What its flushes merge.
+    pub reach: Reach,
     /// Those of the newest flush that was begun.
     tombstones: RangeTombstones,
     rows_bytes: u64,
@@ -34,6 +38,8 @@ impl Group {
             loader,
             store: Store::new(rows_bytes),
             index: 0,
+            encoding: Encoding::Padded,
+            reach: Reach::ALL,
             tombstones: RangeTombstones::default(),
             rows_bytes,
             cache_bytes,
@@ -45,10 +51,11 @@ impl Group {
         self.tombstones = self.store.range_tombstones().clone();
         let slot = self.loader.folder.begin_build(GROUP, id(self.index)).unwrap();
         Flush::new(&self.loader, slot, self.store.begin_flush(), self.store.wants_files().then_some(CHECK))
+            .merging(Merges::BySize, self.reach)
     }
 
     pub fn end_flush(&mut self, flush: Flush<FakeDisk>, is_kept: bool) {
-        let flushed = run(flush.run(spec(), Rc::new(|_bytes| Box::pin(async {})))).unwrap();
+        let flushed = run(flush.run(BuildSpec { encoding: self.encoding, ..spec() }, no_rest())).unwrap();
         self.store.flushed(is_kept);
         if is_kept {
             self.loader.folder.publish(&flushed.manifest);
@@ -59,6 +66,44 @@ impl Group {
     pub fn flush(&mut self) {
         let flush = self.begin_flush();
         self.end_flush(flush, true);
+    }
+
+    /// Leaves all merging to compactions from now on.
+    pub fn write_as(&mut self, encoding: Encoding) {
+        (self.encoding, self.reach) = (encoding, Reach { bytes: 0, runs: 0, form: Form::Raw });
+    }
+
+    pub fn manifest(&self) -> crate::Manifest {
+        self.loader.folder.manifest(GROUP).unwrap()
+    }
+
+    pub fn begin_compaction(&self, runs: std::ops::Range<usize>, file_bytes: u64) -> Compaction<FakeDisk> {
+        let terms = Terms {
+            spec: BuildSpec { encoding: self.encoding, ..spec() },
+            file_bytes,
+            spared_bytes: 0,
+            granted_bytes: 0,
+            ranges: self.store.saved_ranges(),
+        };
+        Compaction::new(&self.loader.folder, &self.manifest(), runs, terms)
+    }
+
+    /// Runs one step, and publishes its progress. Returns the bytes that it has written.
+    pub fn step(&mut self, compaction: &mut Compaction<FakeDisk>) -> Result<u64, FlushError> {
+        let stepped = run(compaction.begin_step().unwrap().run(&self.disk, no_rest()))?;
+        let bytes = stepped.written.map_or(0, |file| file.bytes);
+        compaction.end_step(Some(stepped));
+        let compacted = compaction.record(compaction.applied_to(&self.manifest()).unwrap());
+        self.loader.folder.publish(&compacted.manifest);
+        self.store.follow_compaction(run(self.loader.open_new(&compacted.manifest.runs.concat(), CHECK))?);
+        run(self.loader.folder.collect())?;
+        Ok(bytes)
+    }
+
+    /// Merges all runs. Returns the bytes that were written.
+    pub fn compact(&mut self, file_bytes: u64) -> Result<u64, FlushError> {
+        let mut compaction = self.begin_compaction(0..self.manifest().runs.len(), file_bytes);
+        std::iter::from_fn(|| compaction.has_steps().then(|| self.step(&mut compaction))).sum()
     }
 
     /// Starts anew from the checkpoint, with an empty cache.
@@ -115,6 +160,10 @@ pub fn cold(counts: &[u32], cache_bytes: u64) -> (Group, Saved) {
         group.flush();
     }
     let files = group.restart(false).unwrap();
-    assert_eq!(files.files.len(), counts.len());
+    assert_eq!(files.files().count(), counts.len());
     (group, files)
+}
+
+fn no_rest() -> Rest {
+    Rc::new(|_bytes| Box::pin(async {}))
 }

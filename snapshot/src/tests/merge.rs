@@ -5,15 +5,11 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{Items, build, id, open};
+use crate::Merge;
 use crate::tests::fake_disk::{FakeDisk, run};
-use crate::{FileStream, Merge};
 
-async fn merge_all(disk: &FakeDisk, paths: &[std::path::PathBuf]) -> Items {
-    let mut scans = Vec::new();
-    for path in paths {
-        scans.push(FileStream::open(disk, path).await.unwrap().scan().await.unwrap());
-    }
-    let mut merge = Merge::new(scans).await.unwrap();
+async fn merge_all(disk: &FakeDisk, files: &[crate::Located]) -> Items {
+    let mut merge = Merge::open(disk, crate::runs_of(disk, files).await.unwrap(), b"").await.unwrap();
     let mut items = Items::new();
     while let Some(item) = merge.peek().await.unwrap() {
         items.push((item.key.to_vec(), item.value.to_vec()));
@@ -36,7 +32,7 @@ fn check(runs: &[BTreeMap<Vec<u8>, Vec<u8>>]) {
         expected.extend(items.clone());
         let items: Items = items.clone().into_iter().collect();
         let finished = run(build(&folder, id(index), &items)).unwrap();
-        paths.insert(0, folder.path(finished.reference.name));
+        paths.insert(0, (folder.path(finished.reference.name), finished.reference));
         drop(finished.guard); // nothing is collected here
     }
     assert_eq!(run(merge_all(&disk, &paths)), expected.into_iter().collect::<Items>());
@@ -48,7 +44,7 @@ proptest! {
     fn a_merge_is_what_a_map_makes_of_its_runs(
         runs in prop::collection::vec(
             prop::collection::btree_map(prop::collection::vec(0..4_u8, 0..5), prop::collection::vec(any::<u8>(), 0..9), 0..40),
-            0..=crate::FILES_MAX,
+            0..=12,
         )
     ) {
         check(&runs);
@@ -78,8 +74,7 @@ fn damage_in_one_of_the_runs_is_told() {
     bytes[2_000_000] ^= 1;
     disk.put(&path, &bytes);
     let failed = run(async {
-        let scan = FileStream::open(&disk, &path).await.unwrap().scan().await.unwrap();
-        let mut merge = Merge::new(vec![scan]).await.unwrap();
+        let mut merge = Merge::open(&disk, vec![vec![(path, finished.reference)]], b"").await.unwrap();
         let mut found = 0;
         loop {
             match merge.peek().await {

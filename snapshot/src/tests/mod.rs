@@ -1,6 +1,8 @@
 //! Tests of the parts together.
 
 mod cache;
+mod compaction;
+mod compression;
 mod crash;
 mod damage;
 mod dead;
@@ -34,7 +36,12 @@ pub fn id(index: u64) -> EntryId {
 }
 
 pub fn spec() -> BuildSpec {
-    BuildSpec { store: *b"0123456789abcdef", shard: 5, membership: b"voters 1 2 3".to_vec() }
+    BuildSpec {
+        store: *b"0123456789abcdef",
+        shard: 5,
+        membership: b"voters 1 2 3".to_vec(),
+        encoding: crate::Encoding::Padded,
+    }
 }
 
 pub fn open(disk: &FakeDisk, live: &[Manifest]) -> (Folder<FakeDisk>, OpenReport) {
@@ -70,7 +77,7 @@ pub fn file_of(items: &Items) -> Vec<u8> {
 }
 
 pub fn manifest(at: EntryId, runs: &[&Finished]) -> Manifest {
-    let runs = runs.iter().map(|finished| finished.reference).collect();
+    let runs = runs.iter().map(|finished| vec![finished.reference]).collect();
     Manifest { group: GROUP, id: at, membership: spec().membership, runs, dead_bytes: 0 }
 }
 

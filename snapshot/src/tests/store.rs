@@ -8,6 +8,7 @@ use fastrand::Rng;
 use raft::Index;
 
 use super::group::{Group, cold, key};
+use crate::Encoding;
 use crate::{Changes, Ends, NotYet, Store};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -50,6 +51,15 @@ fn compare(rng: &mut Rng, group: &Group, changes: &Changes, model: &Model) {
         Ok(changes.range(store, ends(&range), descending).collect::<Result<Vec<_>, NotYet>>()? == expected)
     };
     assert!(group.serve(walk).0, "{range:?}, descending: {descending}");
+    let briefs = |store: &Store| {
+        let all = store.range(ends(&range), false).collect::<Result<Vec<_>, _>>()?;
+        let briefs = store.briefs(ends(&range)).collect::<Result<Vec<_>, _>>()?;
+        Ok(all.len() == briefs.len()
+            && all.iter().zip(briefs).all(|((key, value), (of, brief))| {
+                (*key, value.len()) == (of, brief.bytes) && value.starts_with(brief.front)
+            }))
+    };
+    assert!(rng.u8(..8) > 0 || group.serve(briefs).0, "{range:?}");
 }
 
 fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
@@ -69,7 +79,9 @@ fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
                 changes.delete(key);
             }),
             _ => keys.for_each(|key| {
-                let value = format!("{}.", group.index).repeat(rng.usize(1..30)).into_bytes();
+                let value = format!("{}.", group.index)
+                    .repeat(rng.usize(1..30) * if count == 50 { 10 } else { 1 })
+                    .into_bytes();
                 model.insert(key.clone(), value.clone());
                 changes.put(key, value);
             }),
@@ -82,6 +94,30 @@ fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
     assert_eq!(changed, Ok(model.get_mut(&key).map(|value| value[0] = b'x')));
 }
 
+/// Begins a compaction of any free runs, takes a step of each, or gives one up half way.
+fn compact_some(
+    rng: &mut Rng,
+    group: &mut Group,
+    compactions: &mut Vec<crate::Compaction<super::fake_disk::FakeDisk>>,
+) {
+    let Some(manifest) = group.loader.folder.manifest(super::GROUP) else { return };
+    compactions.retain(|compaction| {
+        compaction.has_steps() && compaction.place_in(&manifest).is_some() && rng.u8(..12) > 0
+    });
+    let free = compactions
+        .iter()
+        .filter_map(|compaction| compaction.place_in(&manifest))
+        .fold(manifest.runs.len(), |free, runs| free.min(runs.start));
+    if free > 1 && rng.u8(..4) == 0 {
+        let start = rng.usize(..free - 1);
+        compactions.push(group.begin_compaction(
+            start..rng.usize(start + 2..2 * free).min(free),
+            [3000, 20_000][rng.usize(..2)],
+        ));
+    }
+    compactions.iter_mut().for_each(|compaction| _ = group.step(compaction).unwrap());
+}
+
 #[test]
 fn a_store_agrees_with_a_sorted_map() {
     for seed in 0..testkit::needs::size(4, 24) {
@@ -91,8 +127,15 @@ fn a_store_agrees_with_a_sorted_map() {
             [0, 100_000, 400_000, u64::MAX][rng.usize(..4)],
             [0, 100_000, u64::MAX][rng.usize(..3)],
         );
-        let (mut model, mut flush) = (Model::new(), None);
-        for _ in 0..300 {
+        let (mut model, mut flush, mut compactions) = (Model::new(), None, Vec::new());
+        for round in 0..300 {
+            if round == 60 && seed % 4 > 0 {
+                group.write_as([Encoding::Raw, Encoding::Lz4, Encoding::Zstd][rng.usize(..3)]);
+            }
+            if group.encoding != Encoding::Padded && flush.is_none() {
+                compact_some(rng, &mut group, &mut compactions);
+            }
+            group.store.release_blocks();
             match rng.u8(..100) {
                 0..30 => match flush.take() {
                     Some(flush) => group.end_flush(flush, rng.u8(..4) > 0),

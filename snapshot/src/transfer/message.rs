@@ -8,7 +8,7 @@ use crate::format::file::{PAGE_BYTES, read_pod};
 use crate::format::name::SnapshotName;
 
 /// The longest `meta` of a `Begin`: room for a manifest.
-pub const META_BYTES_MAX: usize = 128 * 1024;
+pub const META_BYTES_MAX: usize = 1 << 20;
 /// The longest reason; what is longer is cut.
 pub const REASON_BYTES_MAX: usize = 1024;
 /// The longest encoding of a message, without a chunk's data.

@@ -191,8 +191,7 @@ impl<D: Disk> Receiver<D> {
         aside.set_len(begin.file_bytes).await?;
         aside.sync().await?;
         let run = FileStream::of_file(aside.file().clone(), aside.path()).await?;
-        let announced =
-            FileReference { name: begin.name, offset: 0, bytes: begin.file_bytes, checksum: begin.checksum };
+        let announced = FileReference::new(begin.name, begin.file_bytes, begin.checksum);
         run.expect(&announced)?;
         run.verify_received(&checksums).await?;
         drop(run);

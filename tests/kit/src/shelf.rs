@@ -83,7 +83,8 @@ pub fn shelve(saves: &[Entries], mapped_bytes_max: u64, check: CheckEntry) -> Sh
     for (number, entries) in saves.iter().enumerate() {
         let id = EntryId::new(Term(1), index_of(number));
         let slot = folder.begin_build(GroupId(1), id).unwrap();
-        let spec = BuildSpec { store: [7; 16], shard: 0, membership: Vec::new() };
+        let spec =
+            BuildSpec { store: [7; 16], shard: 0, membership: Vec::new(), encoding: snapshot::Encoding::Raw };
         let finished = block_on(async {
             let mut builder = Builder::create(slot, spec).await.unwrap();
             for (key, value) in entries {
@@ -92,10 +93,10 @@ pub fn shelve(saves: &[Entries], mapped_bytes_max: u64, check: CheckEntry) -> Sh
             }
             builder.finish().await.unwrap()
         });
-        runs.insert(0, finished.reference);
+        runs.insert(0, vec![finished.reference]);
         guards.push(finished.guard);
     }
-    let newest = runs.first().expect("there are saves").name.id;
+    let newest = runs.first().expect("there are saves")[0].name.id;
     let manifest = Manifest { group: GroupId(1), id: newest, membership: Vec::new(), runs, dead_bytes: 0 };
     let loader = Loader::new(folder, Pager::Simulated, mapped_bytes_max);
     let saved = block_on(loader.open(&manifest, check, OpenMode { is_whole: false, rests: false })).unwrap();

@@ -9,10 +9,10 @@
 use super::library::{locks, updates};
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
-    balancing_scripts, clock_scripts, deadline_scripts, failover_scripts, full_disks, grey_scripts,
-    group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts, placing_scripts,
-    race_scripts, read_scripts, redis_scripts, scripts, stage_scripts, storage_scripts, transfer_scripts,
-    wrong_disk_scripts,
+    balancing_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts, full_disks,
+    grey_scripts, group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts,
+    placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, stage_scripts, storage_scripts,
+    transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -86,6 +86,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("store.flush_forgets_tombstones", "what is deleted between two saves comes back at a restart"),
     ("store.compaction_keeps_deleted_range", "keys of a deleted range come back when their file is merged"),
     ("store.range_tombstone_dropped_early", "a range tombstone goes while an older file still has its keys"),
+    ("compaction.forgets_deletes", "a compaction drops the tombstones of keys that a run below still has"),
+    ("compaction.drops_covering_file", "a tombstone goes while a half-read input still has its key"),
+    (
+        "compaction.moves_overlapped_file",
+        "a file joins the new run unchanged although others have keys in its range",
+    ),
+    ("compaction.not_recorded", "inputs are deleted although the log still names them"),
+    ("compaction.forgets_ranges", "keys of a deleted range come back after a compaction"),
+    ("read.cold_holds_all", "a read that misses a block holds up other clients"),
+    ("read.passes_own_cold_read", "a read passes a cold read of its connection"),
+    ("write.passes_own_cold_read", "a write passes a cold read of its connection"),
+    ("read.waits_for_slowed_writes", "reads wait behind slowed writers"),
     ("store.open_forgets_deleted_ranges", "keys of a deleted range come back at a restart or an install"),
     ("start.refused_is_lost", "a snapshot that the state machine refuses counts as lost, though it is whole"),
     ("apply.unknown_is_skipped", "a replica goes on behind a command that its machine does not know"),
@@ -323,6 +335,14 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("store.evicted_rows_are_lost", storage_scripts::keys_outgrow_their_memory),
     ("blocks.unreadable_is_empty", storage_scripts::a_block_cannot_be_read),
     ("snapshot.block_unverified", storage_scripts::a_block_rots),
+    ("compaction.forgets_deletes", compaction_scripts::compactions_outlast_power_cuts),
+    ("compaction.drops_covering_file", compaction_scripts::compactions_outlast_power_cuts),
+    ("compaction.moves_overlapped_file", compaction_scripts::compactions_outlast_power_cuts),
+    ("compaction.not_recorded", compaction_scripts::compactions_outlast_power_cuts),
+    ("read.cold_holds_all", compaction_scripts::a_cold_read_holds_up_only_its_connection),
+    ("read.passes_own_cold_read", compaction_scripts::a_cold_read_holds_up_only_its_connection),
+    ("write.passes_own_cold_read", compaction_scripts::a_cold_read_holds_up_only_its_connection),
+    ("read.waits_for_slowed_writes", compaction_scripts::reads_pass_slowed_writers),
     ("save.ahead_of_log", storage_scripts::saves_overtake_the_log),
     ("log.bodies_unverified", storage_scripts::long_batches_are_torn),
     ("log.durable_out_of_order", storage_scripts::batches_overtake_a_slow_one),
@@ -478,6 +498,7 @@ pub const MET_BY: &[(&str, u64)] = &[
     ("range.unlocked_before_apply", MOVING_FROM),
     ("table.replayed_is_taken", MOVING_FROM),
     ("table.not_stored", MOVING_FROM),
+    ("compaction.forgets_ranges", MOVING_FROM),
     ("moving.not_sealed", MOVING_FROM),
     ("moving.old_keys_return", MOVING_FROM),
 ];

@@ -107,6 +107,8 @@ impl World {
         match started {
             Ok(mut node) => {
                 node.set_entry_bytes_max(self.profile.entry_bytes_max);
+                // Simulated groups are small, and are to have runs of several files too.
+                node.set_file_bytes(self.profile.snapshot_after_bytes / 16);
                 node.set_work_unit(std::time::Duration::from_micros(self.profile.work_unit_us));
                 self.say(|| format!("machine {machine}: a node starts"));
                 self.machines[machine].process = Process::Up(Box::new(node));

@@ -106,8 +106,7 @@ fn a_block_goes_bad(random: Rng, trace: Trace, spoil: fn(&SimDisk, &Path, u64)) 
     script.cut_power(leader);
     let disk = script.damaged_disk(leader);
     let (bytes, path) = largest_sorted_file(&disk);
-    let middle = bytes.len() / 2;
-    let at = middle + bytes[middle..].windows(4).position(|four| four == b"xxxx").expect("a value");
+    let at = bytes.len() / 2;
     spoil(&disk, &path, at as u64);
     script.restart(leader);
     script.pass(8_000_000);

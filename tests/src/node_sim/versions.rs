@@ -110,6 +110,14 @@ macro_rules! passes_on_app {
 /// The same for [`Storage`].
 macro_rules! passes_on_storage {
     () => {
+        fn store(&self) -> Option<&snapshot::Store> {
+            self.machine.store()
+        }
+
+        fn release_blocks(&mut self) {
+            self.machine.release_blocks();
+        }
+
         fn forget_checkpoint(&mut self) {
             self.machine.forget_checkpoint();
         }
@@ -205,5 +213,9 @@ impl<A: App> Storage for Versioned<A> {
 
     fn end_flush(&mut self, is_kept: bool) {
         self.machine.end_flush(is_kept);
+    }
+
+    fn follow_compaction(&mut self, files: Saved) {
+        self.machine.follow_compaction(files);
     }
 }

@@ -178,6 +178,11 @@ fn lay(items: &mut Items, key: Vec<u8>, value: Vec<u8>) {
     };
 }
 
+/// The state in some files. `None`: they are damaged.
+fn items_of(files: &Saved) -> Option<Items> {
+    Some(files.peek(range_tombstones)?.into_iter().filter(|(_, value)| !is_deleted(value)).collect())
+}
+
 impl<S: App> Witnessed<S> {
     /// The machine of `group`, which begins empty.
     pub fn new(group: GroupId, machine: S) -> Self {
@@ -305,14 +310,18 @@ impl<S: App> Storage for Witnessed<S> {
         self.machine.end_flush(kept);
     }
 
+    fn follow_compaction(&mut self, files: Saved) {
+        let is_same = items_of(&files).zip(self.snapshot.as_ref()).is_none_or(|(new, old)| new == *old);
+        require!(is_same, "replicas_equal", "group {}: a compaction has changed the checkpoint", self.group);
+        self.machine.follow_compaction(files);
+    }
+
     fn entry_check(&self) -> Option<CheckEntry> {
         self.machine.entry_check()
     }
 
     fn use_files(&mut self, saved: Saved) -> bool {
-        let items = saved
-            .peek(range_tombstones)
-            .map(|entries| entries.into_iter().filter(|(_, value)| !is_deleted(value)).collect());
+        let items = items_of(&saved);
         self.has_missed = Some(Box::new(saved.has_missed()));
         let id = saved.id();
         if self.was_frozen {

@@ -52,7 +52,7 @@ async fn send(
     address: SocketAddr,
 ) -> anyhow::Result<(Duration, Duration)> {
     let folder = files::open_folder(context, dir, std::slice::from_ref(manifest)).await?;
-    let reference = *manifest.runs.first().context("a snapshot has a file")?;
+    let reference = *manifest.files().next().context("a snapshot has a file")?;
     let guard = folder.hold(reference.name, Use::Sending)?;
     let mut rate = RateLimit::new(RATE_BYTES_PER_SECOND, RATE_BYTES_PER_SECOND, runtime::now());
     let (began, cpu) = (Instant::now(), host::ring_thread_cpu_time()?);

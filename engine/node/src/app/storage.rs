@@ -86,6 +86,17 @@ pub trait Storage {
     /// Ends the flush. Unless it `is_kept` as the checkpoint, the next one must have its changes.
     fn end_flush(&mut self, _is_kept: bool) {}
 
+    /// Its store, if it has one. Only the files of a store are compressed, and merged by compactions.
+    fn store(&self) -> Option<&Store> {
+        None
+    }
+
+    /// Takes the files that a compaction has made of its checkpoint.
+    fn follow_compaction(&mut self, _files: Saved) {}
+
+    /// Lets go of the decompressed blocks that it has read.
+    fn release_blocks(&mut self) {}
+
     /// A file of the checkpoint is lost, so the next flush must have the whole state.
     fn forget_checkpoint(&mut self) {}
 
@@ -155,6 +166,18 @@ impl<A: Stored> Storage for A {
 
     fn end_flush(&mut self, is_kept: bool) {
         self.as_mut().flushed(is_kept);
+    }
+
+    fn store(&self) -> Option<&Store> {
+        Some(self.as_ref())
+    }
+
+    fn follow_compaction(&mut self, files: Saved) {
+        self.as_mut().follow_compaction(files);
+    }
+
+    fn release_blocks(&mut self) {
+        self.as_mut().release_blocks();
     }
 
     fn forget_checkpoint(&mut self) {

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft::{EntryId, GroupId, Index, Term};
 use serde::{Deserialize, Serialize};
-use snapshot::{FILES_MAX, FileReference, SnapshotName, Stage};
+use snapshot::{FILES_MAX, FileReference, Stage};
 
 use net::slot::SLOT_COUNT;
 
@@ -21,7 +21,7 @@ pub const FILE_NAME: &str = "backup.toml";
 /// The prefix of the last line, which holds the CRC-32 of all earlier lines. Without it, a file that was cut between
 /// two groups would be a valid list of fewer groups.
 const CHECKSUM: &str = "# crc32 ";
-/// The size limit of a catalog. A real one is far smaller, as a group has at most eight files.
+/// The size limit of a catalog. It holds over half a million files.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The catalog of a backup.
@@ -245,7 +245,7 @@ impl Group {
             return Err(format!("group {id} has {} files, not 1 to {FILES_MAX}", self.files.len()));
         }
         let mut references = Vec::with_capacity(self.files.len());
-        let mut above: Option<SnapshotName> = None;
+        let mut names = std::collections::BTreeSet::new();
         for File { name, bytes, checksum } in &self.files {
             let Some((parsed, Stage::Complete)) = Stage::parse(name) else {
                 return Err(format!("group {id} has {name:?}, which is no name of a snapshot file"));
@@ -253,11 +253,11 @@ impl Group {
             if parsed.group != GroupId(id) || parsed.id > self.entry() {
                 return Err(format!("{name} is no part of group {id} at entry {}", self.entry()));
             }
-            if above.is_some_and(|above| above <= parsed) {
+            let is_newer = references.first().is_some_and(|first: &FileReference| first.name.id < parsed.id);
+            if !names.insert(parsed) || is_newer {
                 return Err(format!("{name} of group {id} is not older than the file before it"));
             }
-            above = Some(parsed);
-            references.push(FileReference { name: parsed, offset: 0, bytes: *bytes, checksum: *checksum });
+            references.push(FileReference::new(parsed, *bytes, *checksum));
         }
         Ok(references)
     }

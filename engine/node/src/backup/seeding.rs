@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use machine::call::token_floor;
 use raft::{Config, EntryKind, EntrySpec, GroupId, HardState, NodeId};
 use raftlog::Log;
+use runtime::ReadDisk;
 use runtime::{RealDisk, ShardSpec, spawn_shard};
 use snapshot::Manifest;
 
@@ -120,8 +121,9 @@ async fn write_log(
     for SourceGroup { id, entry: mut last, files, log: records, due, .. } in groups {
         let group = GroupId(id);
         if !files.is_empty() {
-            let (membership, runs) =
-                (Config::of_voters(&[node]).encode(), files.into_iter().map(|(_, file)| file).collect());
+            let runs = ReadDisk::answer(snapshot::runs_of(&ReadDisk, &files))?;
+            let runs = runs.into_iter().map(|run| run.into_iter().map(|(_, file)| file).collect()).collect();
+            let membership = Config::of_voters(&[node]).encode();
             log.snapshot(
                 group,
                 last,

@@ -174,7 +174,8 @@ impl Offer {
         let mut all = Vec::from_iter(
             folder.read_dir().into_iter().flatten().flatten().filter_map(|entry| sound_file(entry.path())),
         );
-        all.sort_by_key(|(_, file)| std::cmp::Reverse(file.name));
+        // The files of one entry were built in the order of their keys.
+        all.sort_by_key(|(_, file)| (std::cmp::Reverse((file.name.group, file.name.id)), file.name.build));
         for files in all.chunk_by(|one, next| one.1.name.group == next.1.name.group) {
             let SnapshotName { group: GroupId(id @ 1..), id: entry, .. } = files[0].1.name else { continue };
             let group = SourceGroup {
@@ -205,7 +206,7 @@ impl Offer {
             let manifest = known.snapshot.as_deref().map(Manifest::decode).transpose();
             let manifest = manifest
                 .map_err(|error| damaged(format!("the snapshot of group {}: {error}", known.group)))?;
-            let files = manifest.map(|manifest| manifest.runs).unwrap_or_default();
+            let files = manifest.map(|manifest| manifest.runs.concat()).unwrap_or_default();
             let mut group = SourceGroup::of_files(known.group.0, known.snapshot_id, folder.to_owned(), files);
             if group.id == 0 {
                 // The control group is not restored.
@@ -235,7 +236,7 @@ fn sound_file(path: PathBuf) -> Option<(PathBuf, FileReference)> {
     let (name, _) = Stage::parse(text.strip_suffix(".newer").unwrap_or(text))
         .filter(|(_, stage)| *stage == Stage::Complete)?;
     let summary = ReadDisk::answer(FileStream::open(&ReadDisk, &path)).ok()?.summary().clone();
-    let file = FileReference { name, offset: 0, bytes: summary.file_bytes, checksum: summary.checksum };
+    let file = FileReference::new(name, summary.file_bytes, summary.checksum);
     verify_file(&path, &file).ok().map(|()| (path, file))
 }
 

@@ -59,6 +59,9 @@ pub const PLACING: Feature = Feature { what: "placing replicas", needs: Level(3)
 /// Frames whose body is [typed](super::wire) on the wire too.
 pub(crate) const TYPED_FRAMES: Feature = Feature { what: "a typed frame", needs: Level(4) };
 
+/// Sorted files of version 2, and manifests with runs of several files.
+pub(crate) const BOUNDED_FILES: Feature = Feature { what: "a run of several files", needs: Level(4) };
+
 /// A removal or a slot move can be cancelled.
 pub(crate) const CANCELLING: Feature = Feature { what: "cancelling", needs: Level(4) };
 

@@ -139,7 +139,7 @@ impl Evidence {
         }
         let manifests = log.groups.iter().filter_map(|known| Manifest::decode(known.snapshot.as_ref()?).ok());
         let missing = manifests
-            .flat_map(|manifest| manifest.runs)
+            .flat_map(|manifest| manifest.runs.concat())
             .find(|run| self.files.binary_search(&run.name).is_err());
         let newer = self.newer_files(log).next().filter(|_| !has_peers || missing.is_some());
         newer

@@ -15,6 +15,17 @@ use crate::balance::Traffic;
 use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 
+/// What the shards know of each other's compactions.
+#[derive(Default)]
+pub(crate) struct CompactionFacts {
+    /// The steps that the shard runs, for any shard.
+    pub(crate) steps: AtomicUsize,
+    /// What its own running compactions have read. At most that much disk space will be freed.
+    pub(crate) read_bytes: AtomicU64,
+    /// The bytes per second that its load allows the node's compactions. It is 0 without load, and the largest number when it is in debt.
+    pub(crate) rate: AtomicU64,
+}
+
 /// The status that one shard publishes to the other shards.
 #[derive(Default)]
 #[repr(align(128))] // two shards write to no common cache line
@@ -31,6 +42,7 @@ pub struct ShardFacts {
     pub(crate) dataset: DatasetFacts,
     /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
+    pub(crate) compactions: CompactionFacts,
     key_counts: Mutex<Vec<KeyCount>>,
     /// Its thread, once that runs.
     pub(crate) thread: OnceLock<MeteredThread>,

@@ -208,6 +208,18 @@ metrics! {
         files_scrubbed_bytes_total: Counter, "bytes of sorted files that the regular scrub has verified";
         files_damaged_total: Counter, "sorted files that it has found damaged or missing";
         blocks_brought_total: Counter, "blocks of about 16 KiB that were read and verified";
+        blocks_hits_total: Counter, "lookups of a key in sorted files that needed no block loaded, approximately";
+        blocks_misses_total: Counter, "lookups that did";
         blocks_waits_total: Counter, "times that a group has waited for blocks. If this grows while `blocks_bytes` is at its limit, give the node more memory";
+    }
+    "Compactions"
+    "Flushes write sorted files, and compactions merge them. The bytes of both over `log_written_bytes_total` tell how often each byte is written again." {
+        files_bytes: Gauge, "the size of the sorted files that hold the groups' keys";
+        files_plain_bytes: Gauge, "about the size that they would have without compression";
+        flushed_bytes_total: Counter, "bytes of the files that flushes have written";
+        compacted_bytes_total: Counter, "bytes of the files that compactions have written";
+        compaction_debt_bytes: Gauge, "bytes that running and due compactions have still to read, before compression";
+        sorted_runs_max: Greatest, "the most runs of sorted files that a group has. Above 20 writers are slowed";
+        writes_slowed_us_total: Counter, "time for which leaders took no writes, so that flushes and compactions keep up. If this grows steadily, the disk or the cores are the limit";
     }
 }

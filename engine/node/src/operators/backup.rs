@@ -62,7 +62,7 @@ impl Backup<'_> {
         // The shards keep the files only while they are read, so all are copied before any is synced.
         for (listed, manifest) in &copied {
             let dir = listed.dir(out);
-            let mut paths = manifest.runs.iter().map(|run| (dir.join(run.name.file_name()), run));
+            let mut paths = manifest.files().map(|run| (dir.join(run.name.file_name()), run));
             paths.try_for_each(|(path, run)| sync(&path).and_then(|()| verify_file(&path, run)))?;
             sync(&dir)?;
         }
@@ -196,13 +196,14 @@ impl Backup<'_> {
     ) -> Result<catalog::Group, BackupError> {
         let files = runs
             .iter()
+            .flatten()
             .map(|run| catalog::File { name: run.name.file_name(), bytes: run.bytes, checksum: run.checksum })
             .collect();
         let slots = vec![(slots.start, slots.end - 1)];
         let listed = catalog::Group { id: group.0, slots, index: id.index.0, term: id.term.0, files };
         let dir = listed.dir(out);
         create_dir(&dir).map_err(disk_failed(&dir))?;
-        for run in runs {
+        for run in runs.iter().flatten() {
             let path = dir.join(run.name.file_name());
             let mut file = create_file(&path).map_err(disk_failed(&path))?;
             for offset in (0..run.bytes).step_by(READ_BYTES_MAX as usize) {

@@ -131,8 +131,8 @@ fn write_manifest(manifest: &Manifest, out: &mut Vec<u8>) {
     reply::array_header(out, 3);
     number(out, manifest.id.index.0);
     number(out, manifest.id.term.0);
-    reply::array_header(out, manifest.runs.len());
-    for run in &manifest.runs {
+    reply::array_header(out, manifest.files().count());
+    for run in manifest.files() {
         reply::array_header(out, 3);
         reply::bulk(out, run.name.file_name().as_bytes());
         number(out, run.bytes);

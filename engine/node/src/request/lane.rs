@@ -13,6 +13,9 @@ impl Lane {
     }
 }
 
+/// A connection, by its node if that is another one, and its short name. Connections may share one.
+pub(crate) type ConnectionName = (Option<raft::NodeId>, u16);
+
 impl ReplyTo {
     #[inline]
     pub(crate) fn lane(self) -> Lane {
@@ -24,5 +27,10 @@ impl ReplyTo {
             true => Lane::Ordered(name),
             false => Lane::Connection(name),
         }
+    }
+
+    pub(crate) fn connection_name(self) -> ConnectionName {
+        let name = if let Lane::Connection(name) | Lane::Ordered(name) = self.lane() { name } else { 0 };
+        (if let ReplyTo::Peer { node, .. } = self { Some(node) } else { None }, name)
     }
 }

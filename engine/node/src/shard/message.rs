@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use runtime::MailboxSender;
+use snapshot::{FlushError, Step, Stepped};
 
 use super::parcels::{AnswerParcel, RequestParcel};
 use crate::members::Members;
@@ -32,6 +33,10 @@ pub(crate) enum ShardMessage {
     Front(Box<dyn Any + Send>),
     /// Another shard's answer to question `number` of this shard's front.
     Part { number: u64, bytes: Vec<u8> },
+    /// A step of another shard's compaction, for this one to run.
+    Compact(StepId, Box<Step>),
+    /// The result of a step that this shard has sent.
+    Compacted(StepId, StepResult),
     /// A call through the library.
     Call(Call),
     /// The cluster has formed, or has added this node. The bytes are the forming record, which is durable.
@@ -56,3 +61,12 @@ impl ShardMessage {
         }
     }
 }
+
+/// Names a step of a compaction.
+#[derive(Clone, Copy)]
+pub(crate) struct StepId {
+    pub(crate) owner: u16,
+    pub(super) compaction: u64,
+}
+
+pub(crate) type StepResult = Box<Result<Stepped, FlushError>>;

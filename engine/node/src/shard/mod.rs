@@ -41,6 +41,7 @@ mod stopping;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod turn;
 
 use std::os::fd::OwnedFd;
@@ -486,6 +487,10 @@ impl<D: Disk> Shard<D> {
                 self.with_front(|front, host| front.handle_part(host, number, &bytes))
             }
             ShardMessage::Files(request) => self.ask_for_files(request),
+            ShardMessage::Compact(id, step) => store.run_step(turn, id, *step),
+            ShardMessage::Compacted(id, result) => {
+                store.finish_job(turn, log, peers, groups, StoreJob::stepped(id, result))
+            }
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);

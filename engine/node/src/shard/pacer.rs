@@ -5,7 +5,8 @@
 //!
 //! | work | idle | under load | when checkpoints lag |
 //! |---|---|---|---|
-//! | flush and compaction | no limit | `--save-mib-per-second`, or twice the log's rate | no limit, more slices a turn |
+//! | flush | no limit | `--save-mib-per-second`, or twice the log's rate | no limit, more slices a turn |
+//! | compaction | no limit | `--save-mib-per-second`, or eight times the rate of all logs | no limit while a group has many runs |
 //! | the zeros of a new segment file | no limit | as fast as the log uses its room up | |
 //! | maintenance | 4 slices a turn | optional work: a slice in 8 ms | as many slices as a flush |
 //! | sending snapshots, and entries for a replica that moves | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
@@ -27,6 +28,7 @@ use runtime::REST;
 use snapshot::{Pause, RateLimit, Rest, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 
 use crate::options::Options;
+use crate::shard::throttle::Throttle;
 
 /// Requests served within this time count as load.
 const LOAD_LASTS: Duration = Duration::from_millis(200);
@@ -36,6 +38,9 @@ const RATE_INTERVAL: Duration = Duration::from_millis(500);
 /// A flush may write this multiple of the log's rate.
 const FLUSH_TIMES_LOG: u64 = 2;
 const FLUSH_BURST_BYTES: u64 = 256 << 10;
+/// Compactions may read this multiple of the log's rate: each byte passes several of them.
+const COMPACTION_TIMES_LOG: u64 = 8;
+const COMPACTION_BURST_BYTES: u64 = 1 << 20;
 /// Slices of a flush between two turns of an idle shard. A turn costs a quarter of a slice.
 const IDLE_SLICES: u32 = 4;
 /// The least and the most slices of maintenance in a turn. The most, 8 MiB, take some ten milliseconds.
@@ -131,6 +136,10 @@ pub(super) struct Pacer {
     log_rate: u64,
     measured: (Time, u64),
     flush: Rc<RefCell<FlushGate>>,
+    compaction: Rc<RefCell<FlushGate>>,
+    /// Some shard of the node is under load.
+    is_node_loaded: bool,
+    pub(super) throttle: Throttle,
     transfers: [RateLimit; 3],
     chores: [Time; 3],
     shares: u32,
@@ -148,8 +157,8 @@ impl Pacer {
 
     fn with_rates(now: Time, (flush, send): (u64, u64), hurries: Rc<Cell<bool>>) -> Pacer {
         let transfer = |()| RateLimit::new(TRANSFER_BYTES_PER_SECOND, TRANSFER_BURST_BYTES, since_start(now));
-        let gate = FlushGate {
-            limit: RateLimit::new(flush.max(1), FLUSH_BURST_BYTES, since_start(now)),
+        let gate = |burst_bytes, hurries| FlushGate {
+            limit: RateLimit::new(flush.max(1), burst_bytes, since_start(now)),
             is_limited: false,
             hurry: None,
             hurries,
@@ -166,7 +175,10 @@ impl Pacer {
             log_bytes: 0,
             log_rate: 0,
             measured: (now, 0),
-            flush: Rc::new(RefCell::new(gate)),
+            flush: Rc::new(gate(FLUSH_BURST_BYTES, hurries).into()),
+            compaction: Rc::new(gate(COMPACTION_BURST_BYTES, Rc::default()).into()),
+            is_node_loaded: false,
+            throttle: Throttle::default(),
             transfers: [(); 3].map(transfer),
             chores: [Time(0), Time(0), now + MAINTENANCE_AFTER_START],
             shares: 1,
@@ -197,6 +209,9 @@ impl Pacer {
             gate.hurries.set(gate.hurry.is_some());
         }
         gate.begin_turn(now, now < self.loaded_until);
+        if self.has_compaction() {
+            self.compaction.borrow_mut().begin_turn(now, self.is_node_loaded);
+        }
     }
 
     /// False: the last measurement is still new.
@@ -262,7 +277,34 @@ impl Pacer {
 
     /// What a flush awaits after each slice.
     pub(super) fn flush_rest(&self, pause: &Pause) -> Rest {
-        let (pause, gate) = (Rc::clone(pause), Rc::clone(&self.flush));
+        Pacer::rest(&self.flush, pause)
+    }
+
+    /// The same for a step of a compaction.
+    pub(super) fn compaction_rest(&self, pause: &Pause) -> Rest {
+        Pacer::rest(&self.compaction, pause)
+    }
+
+    fn has_compaction(&self) -> bool {
+        Rc::strong_count(&self.compaction) > 1
+    }
+
+    /// The bytes per second that this shard's load allows compactions. `None`: it is idle.
+    pub(super) fn compaction_rate(&self) -> Option<u64> {
+        Some(self.load()?.saturating_mul(COMPACTION_TIMES_LOG).max(self.flush_rate_min))
+    }
+
+    /// Limits the steps that this shard runs, by the sum of all shards' [rates](crate::directory::shards::CompactionFacts::rate).
+    pub(super) fn pace_compactions(&mut self, rate: u64) {
+        let mut gate = self.compaction.borrow_mut();
+        (self.is_node_loaded, gate.hurry) = (rate > 0, (rate == u64::MAX).then_some(SLICES_MIN));
+        if (1..u64::MAX).contains(&rate) {
+            gate.limit.set_rate(since_start(self.now), rate);
+        }
+    }
+
+    fn rest(gate: &Rc<RefCell<FlushGate>>, pause: &Pause) -> Rest {
+        let (pause, gate) = (Rc::clone(pause), Rc::clone(gate));
         Rc::new(move |bytes| {
             let (pause, gate) = (Rc::clone(&pause), Rc::clone(&gate));
             Box::pin(async move {
@@ -301,6 +343,8 @@ impl Pacer {
     pub(super) fn deadline(&self, now: Time) -> Time {
         let gate = self.flush.borrow();
         let flush = if gate.waiting.is_empty() { Time::NEVER } else { gate.due.min(self.loaded_until) };
+        // A step may meet its limit after this turn, on a shard that has no other reason for a turn.
+        let flush = if self.has_compaction() && self.is_node_loaded { flush.min(now + REST) } else { flush };
         if now < self.clients_rest_until { flush.min(self.clients_rest_until) } else { flush }
     }
 }

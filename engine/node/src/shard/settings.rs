@@ -46,6 +46,10 @@ pub struct ShardSettings {
     pub(crate) snapshot_after_bytes: u64,
     /// The most bytes of log that are applied without a checkpoint.
     pub(crate) unsaved_bytes_max: u64,
+    /// That limit was given, and does not follow the groups.
+    pub(crate) is_unsaved_fixed: bool,
+    /// A compaction may end its files at this size. A simulator has less.
+    pub(crate) small_file_bytes: u64,
     pub(crate) log_bytes_max: u64,
     /// The data directory's random id, for the files made in it.
     pub(crate) store: [u8; 16],
@@ -74,6 +78,20 @@ pub struct ShardSettings {
 }
 
 impl ShardSettings {
+    /// The least size at which a compaction ends a file.
+    pub(super) fn file_bytes_min(&self) -> u64 {
+        self.snapshot_after_bytes.min(self.small_file_bytes)
+    }
+
+    /// Gives the shard its part of the node's memory for memtables, which this many shards share.
+    pub(super) fn share_memtables(&mut self, shards: u16) {
+        let budget = crate::options::budget::Budget::new(self.memory_bytes, shards, &self.options);
+        self.snapshot_after_bytes = budget.snapshot_after_bytes;
+        if !self.is_unsaved_fixed {
+            self.unsaved_bytes_max = budget.unsaved_bytes;
+        }
+    }
+
     /// The Raft settings of all groups.
     pub(crate) fn raft(&self) -> raft::Settings {
         raft::Settings {

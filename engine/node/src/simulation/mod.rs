@@ -209,6 +209,15 @@ impl<D: Disk> Node<D> {
         }
     }
 
+    /// Has compactions end their files at this size. It is called before the first visit.
+    pub fn set_file_bytes(&mut self, bytes: u64) {
+        for slot in &mut self.shards {
+            if let Stage::Opening(settings, _) = &mut slot.stage {
+                settings.small_file_bytes = bytes;
+            }
+        }
+    }
+
     /// Sets what the system would say of the core of a shard.
     pub fn set_core_load(&self, shard: u16, load: runtime::CoreLoad) {
         self.directory.shard(shard).set_core_load(load);
@@ -283,7 +292,7 @@ impl<D: Disk> Node<D> {
                 let _full = sender.try_send(ShardMessage::Mesh(self.senders.clone())); // the first of an empty mailbox
             }
         }
-        self.shards[usize::from(shard)].turn(now, inputs, actions)
+        self.shards[usize::from(shard)].turn(now, inputs, actions, (shard, &self.senders))
     }
 
     /// Ends a visit once the checks have seen it. The last turn of a shard may still acknowledge entries.
@@ -317,6 +326,11 @@ impl<D: Disk> Node<D> {
     /// The cluster's feature level, as far as this node knows.
     pub fn level(&self) -> Level {
         self.directory.level()
+    }
+
+    /// The metrics of a shard.
+    pub fn metrics(&self, shard: u16) -> &crate::metrics::ShardMetrics {
+        self.directory.metrics(shard)
     }
 
     /// The newest table of groups that this node knows.

@@ -113,6 +113,7 @@ impl<D: Disk> Slot<D> {
         now: Time,
         inputs: &mut Vec<Input>,
         actions: &mut Vec<Action>,
+        mesh: (u16, &[runtime::MailboxSender<ShardMessage>]),
     ) -> Result<(), End> {
         let mut context = Context::from_waker(Waker::noop());
         self.background.retain_mut(|work| work.as_mut().poll(&mut context).is_pending());
@@ -127,7 +128,13 @@ impl<D: Disk> Slot<D> {
             return Ok(());
         }
         let messages = &mut self.messages;
-        self.mailbox.drain(MAIL_MAX, |message| messages.push(message));
+        self.mailbox.drain(MAIL_MAX, |message| match message {
+            // Each simulated shard has a disk of its own, so a step of a compaction goes back to its owner.
+            ShardMessage::Compact(id, _) if id.owner != mesh.0 => {
+                assert!(mesh.1[usize::from(id.owner)].try_send(message).is_ok())
+            }
+            message => messages.push(message),
+        });
         if let Err(fatal) = shard.turn(now, inputs, messages) {
             return self.end(fatal);
         }

@@ -22,6 +22,10 @@ use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::shard::store::ServingLimits;
 use crate::tls::Tls;
 
+/// The default size of a log's files. A node with little memory flushes so often that half of it is ample.
+const SEGMENT_BYTES: u64 = 64 << 20;
+const LITTLE_MEMORY_BYTES: u64 = 512 << 20;
+
 /// Everything that a node is started with.
 #[derive(Clone)]
 pub struct Config {
@@ -72,7 +76,7 @@ impl From<Options> for Config {
             shares_process: false,
             restore_from: None,
             names: Arc::new(SystemNames),
-            segment_bytes: 64 << 20,
+            segment_bytes: SEGMENT_BYTES,
             log_bytes_max: 4 << 30,
             memory_bytes: u64::MAX,
             unsaved_bytes_max: None,
@@ -167,6 +171,8 @@ impl Config {
             memory_bytes: budget.memory_bytes,
             snapshot_after_bytes: budget.snapshot_after_bytes,
             unsaved_bytes_max: budget.unsaved_bytes,
+            is_unsaved_fixed: self.unsaved_bytes_max.is_some(),
+            small_file_bytes: self.segment_bytes,
             log_bytes_max: self.log_bytes_max,
             store: identity.store,
             snapshots_dir: data_dir.shard_dir(u32::from(shard)).join("snapshots"),
@@ -215,6 +221,15 @@ impl Config {
         ServingLimits {
             mapped_bytes_max: self.budget(shards).mapped_bytes / u64::from(shards.max(1)),
             checked_at_start_bytes: self.options.check_at_start_mib.bytes(),
+        }
+    }
+
+    /// The size of the log's files.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        if self.segment_bytes == SEGMENT_BYTES && self.budget(1).memory_bytes <= LITTLE_MEMORY_BYTES {
+            SEGMENT_BYTES / 2
+        } else {
+            self.segment_bytes
         }
     }
 }

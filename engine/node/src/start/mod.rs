@@ -242,7 +242,7 @@ pub(crate) fn places(config: &Config, identity: &Identity, settings: &ShardSetti
     let log_options = raftlog::Options {
         heals: settings.data_dir.has_peers(),
         past: past_of(&config.options.data, identity, u32::from(shard)),
-        segment_bytes: config.segment_bytes,
+        segment_bytes: config.segment_bytes(),
         early_bytes: defaults.early_bytes.min(small_part),
         cap_bytes: config.log_bytes_max,
         cache_bytes_max: config.budget(shards).cache_bytes,

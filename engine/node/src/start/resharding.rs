@@ -119,7 +119,7 @@ pub(crate) async fn copy_groups<D: Disk>(
             {
                 if let Some(body) = &known.snapshot {
                     for name in
-                        Manifest::decode(body).map_err(failed)?.runs.iter().map(|run| run.name.file_name())
+                        Manifest::decode(body).map_err(failed)?.files().map(|run| run.name.file_name())
                     {
                         let from = old_folder.join(&name);
                         link((old_disk, &from), (disk, &folder.join(name)))

@@ -45,6 +45,14 @@ pub fn memory_available() -> u64 {
     available_under(Path::new("/"))
 }
 
+/// Turns transparent huge pages off for a process that has little memory. With them each thread holds megabytes that it does not use.
+pub fn spare_small_memory() {
+    const SMALL_BYTES: u64 = 1 << 30;
+    if Limits::of_process().memory_bytes <= SMALL_BYTES {
+        _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
+
 fn available_under(root: &Path) -> u64 {
     let meminfo = fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     let machine = field(&meminfo, "MemAvailable:").map_or(u64::MAX, |kib| kib.saturating_mul(1024));

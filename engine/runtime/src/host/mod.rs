@@ -14,6 +14,6 @@ pub(crate) use check::{check_memlock, pin_thread};
 pub use claims::{DirLock, LockError, bind, lock_dir, share_dir};
 pub use cores::{CoreLoad, CoreMeter, MeteredThread};
 pub use interrupts::prefer_cpus_of_disk;
-pub use limits::{Limits, memory_available};
+pub use limits::{Limits, memory_available, spare_small_memory};
 pub use refusal::StartError;
 pub use usage::Usage;

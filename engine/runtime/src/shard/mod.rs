@@ -2,7 +2,7 @@
 
 mod background;
 mod job;
-mod worker;
+pub(crate) mod worker;
 
 use std::{any::Any, fmt, rc::Rc, sync::Arc, time::Duration};
 
@@ -112,7 +112,7 @@ impl Context {
         self.ring.core().pause(rest).await;
     }
 
-    /// Runs `work` on a thread that may block. One such thread serves the whole shard, so nothing takes it for more than some
+    /// Runs `work` on a thread that may block. A few such threads serve the whole shard, so nothing takes one for more than some
     /// milliseconds at a time. A panic goes on in the caller.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let done = blocking(&self.ring, move || Ok(work())).await;

@@ -36,7 +36,7 @@ use crate::{
 /// glommio's own buffers, of which nothing here makes use: its minimum.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 /// Threads per shard that may block.
-const BLOCKING_THREADS: usize = 2;
+pub const BLOCKING_THREADS: usize = 4;
 /// glommio's own value. With a much smaller one its executor parks with runnable tasks within seconds: see
 /// [`watchdog`].
 const PREEMPT_EVERY: Duration = Duration::from_millis(100);

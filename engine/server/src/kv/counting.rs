@@ -156,19 +156,21 @@ impl Kv {
         });
         let walked = self.store.resident_only(|| {
             let keys =
-                self.values_from(pass.to).take_while(|(position, _, _)| *position < Position::DEADLINES);
+                self.briefs_from(pass.to).take_while(|(position, _, _)| *position < Position::DEADLINES);
             let mut behind = 0;
             let keys = keys.take_while(|(position, _, _)| {
                 behind += usize::from(*position > pass.to);
                 behind <= COUNTED_MAX
             });
             (
-                keys.map(|(position, key, value)| (position, Weight::of(key, value))).collect::<Vec<_>>(),
+                keys.map(|(position, key, brief)| Some((position, self.weight_of(position, key, brief)?)))
+                    .collect::<Vec<_>>(),
                 behind,
             )
         });
         let is_all = walked.as_ref().is_ok_and(|(_, behind)| *behind <= COUNTED_MAX);
         let (Ok((keys, _)) | Err((keys, _))) = walked;
+        let keys = Vec::from_iter(keys.into_iter().map_while(|key| key));
         // The last position may have more keys, so the next slice begins with it.
         let to = if is_all { Position::END } else { keys.last().map_or(pass.to, |(position, _)| *position) };
         for (position, weight) in keys.into_iter().filter(|(position, _)| *position < to) {

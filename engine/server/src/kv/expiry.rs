@@ -6,6 +6,7 @@ use std::ops::Range;
 use redis::cross_group::{Spared, lock_number};
 use redis::{Command, Type, Value};
 
+use super::counting::Weight;
 use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
@@ -26,7 +27,7 @@ struct Expired {
     deadline: Position,
     position: Position,
     db: Option<u8>,
-    keys: Vec<Vec<u8>>,
+    keys: Vec<(Vec<u8>, (Weight, Owned))>,
 }
 
 /// What the store still has of a range of keys that are gone.
@@ -135,11 +136,13 @@ impl Kv {
                 .of(position)
                 .filter(|_| !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire"));
             // A deadline may be left from an older value that was overwritten without being read.
-            let keys = self.all_from(position).take_while(|found| found.0 == position && db.is_some());
-            let keys = keys.filter(|(_, _, at)| at.is_some_and(|at| at.get() <= now_ms));
-            let keys: Vec<Vec<u8>> = keys.map(|(_, key, _)| key.to_vec()).collect();
+            let keys = self.briefs_from(position).take_while(|found| found.0 == position && db.is_some());
+            let keys = keys.filter(|(_, _, brief)| brief.front.expires.is_some_and(|at| at.get() <= now_ms));
+            let keys = Vec::from_iter(
+                keys.filter_map(|(_, key, brief)| Some((key.to_vec(), self.weighed(position, key, brief)?))),
+            );
             if let (Some(Spared::Keys(locked)), Some(db)) = (spared, db)
-                && keys.iter().any(|key| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
+                && keys.iter().any(|(key, _)| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
             {
                 first_spared.get_or_insert(deadline);
                 continue;
@@ -167,11 +170,17 @@ impl Kv {
         let (expired, next) = self.expired(until_ms, self.spared.as_ref());
         self.databases.first_due = next;
         self.has_only_spared = expired.is_empty() && next.deadline_ms() <= until_ms;
+        let mut removed = std::collections::BTreeSet::new();
         for Expired { deadline, position, db, keys } in expired {
+            // The deadline of an older value may name the same keys again.
+            let keys = if removed.insert(position) { keys } else { Vec::new() };
             self.expired_total += keys.len() as u64;
-            for key in keys {
+            for (key, (weight, owned)) in keys {
                 let db = db.expect("its keys were found");
-                self.remove_key(db, position, &key);
+                self.unlink_weighed(db, position, &key, (weight, owned));
+                if owned.id != 0 {
+                    self.discard(owned.id);
+                }
                 self.has_expired(db, &key);
             }
             if !self.is_arriving(position) {

@@ -28,6 +28,13 @@ pub(super) fn units_of(bytes: usize) -> u64 {
     bytes as u64 / 64
 }
 
+/// A value whose end may be missing.
+#[derive(Clone, Copy)]
+pub(super) struct Brief<'a> {
+    pub(super) front: Value<'a>,
+    missing_bytes: usize,
+}
+
 impl Keyspace for Kv {
     fn now_ms(&self) -> u64 {
         self.databases.now_ms
@@ -427,12 +434,23 @@ impl Kv {
     /// Like `remove_key`, but keeps the value's parts and also returns their id.
     fn unlink(&mut self, db: u8, position: Position, key: &[u8]) -> Option<(Option<NonZeroU64>, u64)> {
         let (before, owned) = self.stored(position, key).map(|value| Owned::weighed(key, value))?;
+        self.unlink_weighed(db, position, key, (before, owned));
+        Some((before.expires, owned.id))
+    }
+
+    /// The same for a key that has been weighed.
+    pub(super) fn unlink_weighed(
+        &mut self,
+        db: u8,
+        position: Position,
+        key: &[u8],
+        (before, owned): (Weight, Owned),
+    ) {
         self.eviction.usages(|usages| usages.forget(position));
         let map_key = map_key(position, key);
         self.store.delete(&map_key);
         self.set_owned(&map_key, owned, Owned::default());
         self.count(db, position, Change::Was(before), None);
-        Some((before.expires, owned.id))
     }
 
     /// The keys, or the deadlines, from a position on, each with when it expires.
@@ -440,18 +458,70 @@ impl Kv {
         &self,
         from: Position,
     ) -> impl Iterator<Item = (Position, &[u8], Option<NonZeroU64>)> {
-        self.values_from(from).map(|(position, key, value)| (position, key, value.expires))
+        self.briefs_from(from).map(|(position, key, brief)| (position, key, brief.front.expires))
     }
 
     /// The keys, or the deadlines, from a position on, each with its value.
     pub(super) fn values_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Value<'_>)> {
-        let has_parts_ahead = from < Position::DEADLINES && self.databases.may_have_owners();
-        let end = if has_parts_ahead { Bound::Excluded(&[PARTS][..]) } else { Bound::Unbounded };
-        let found = self.store.range((Bound::Included(&from.to_saved()), end), false);
+        let found = self.store.range((Bound::Included(&from.to_saved()), self.end_of_walk(from)), false);
         found.map_while(Result::ok).filter_map(|(key, value)| {
             pulse::work(STEP_UNITS);
             let (position, key) = Position::from_saved(key)?;
             Some((position, key, saved_value(value)?))
         })
+    }
+
+    /// The same with only the fronts of long values, which spares reading them from the disk.
+    pub(super) fn briefs_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Brief<'_>)> {
+        let found = self.store.briefs((Bound::Included(&from.to_saved()), self.end_of_walk(from)));
+        found.map_while(Result::ok).filter_map(|(key, value)| {
+            pulse::work(STEP_UNITS);
+            let (position, key) = Position::from_saved(key)?;
+            Some((
+                position,
+                key,
+                Brief { front: saved_value(value.front)?, missing_bytes: value.bytes - value.front.len() },
+            ))
+        })
+    }
+
+    fn end_of_walk(&self, from: Position) -> Bound<&'static [u8]> {
+        if from < Position::DEADLINES && self.databases.may_have_owners() {
+            Bound::Excluded(&[PARTS])
+        } else {
+            Bound::Unbounded
+        }
+    }
+
+    /// The weight of a key. Only a value with parts is read. `None`: its block is not in memory.
+    pub(super) fn weight_of(
+        &self,
+        position: Position,
+        key: &[u8],
+        Brief { front, missing_bytes }: Brief<'_>,
+    ) -> Option<Weight> {
+        if missing_bytes > 0 && front.kind != Type::String && front.bytes.first() != Some(&0) {
+            return Some(Weight::of(key, self.stored(position, key)?));
+        }
+        let weight = Weight::of(key, front);
+        Some(Weight { bytes: weight.bytes + missing_bytes as u64, ..weight })
+    }
+
+    /// The same, and what its value owns.
+    pub(super) fn weighed(
+        &self,
+        position: Position,
+        key: &[u8],
+        brief: Brief<'_>,
+    ) -> Option<(Weight, Owned)> {
+        if brief.missing_bytes == 0 {
+            return Some(Owned::weighed(key, brief.front));
+        }
+        let owned = if brief.front.kind == Type::String {
+            Owned::default()
+        } else {
+            self.owned(&map_key(position, key))
+        };
+        Some((self.weight_of(position, key, brief)?, owned))
     }
 }

@@ -142,6 +142,7 @@ impl Kv {
     /// Applies an entry outside of a node, and returns its notices. `None`: this version does not know it.
     pub(crate) fn replay(&mut self, index: raft::Index, entry: &[u8]) -> Option<Vec<Notice>> {
         self.entry.index = index;
+        self.store.release_blocks();
         let is_known = match Command::decode(entry) {
             Ok(command) => self.run(&command, &mut Vec::new()),
             Err(_) => self.run_step(&redis::cross_group::Step::decode(entry)?, &mut Vec::new()),

@@ -3,20 +3,21 @@
 use node::app::HEAD_KEY;
 use node::backup::source::SourceGroup;
 use node::backup::{BackupError, open_file};
-use runtime::{ReadDisk, ReadFile};
-use snapshot::{Merge, RangeTombstones, Scan, SnapshotError};
+use runtime::ReadDisk;
+use snapshot::{Merge, RangeTombstones, SnapshotError};
 
 use crate::kv::saved::range_tombstones;
 use crate::kv::{SavedKey, SavedKeys, key_slot};
 
 /// Visits the newest entry of each key in a group's files, which are given newest first. It leaves deleted ranges out.
 pub fn each_merged<E>(
-    scans: Vec<Scan<ReadFile>>,
+    files: &[snapshot::Located],
     failed: impl Fn(SnapshotError) -> E,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
+    let runs = ReadDisk::answer(snapshot::runs_of(&ReadDisk, files)).map_err(&failed)?;
     let (mut merge, mut deleted) =
-        (ReadDisk::answer(Merge::new(scans)).map_err(&failed)?, RangeTombstones::default());
+        (ReadDisk::answer(Merge::open(&ReadDisk, runs, b"")).map_err(&failed)?, RangeTombstones::default());
     while let Some((item, file)) = ReadDisk::answer(merge.peek_with_file()).map_err(&failed)? {
         if item.key == HEAD_KEY {
             deleted = range_tombstones(item.value);
@@ -35,12 +36,9 @@ pub fn each_entry<E: From<BackupError>>(
     mut visit: impl FnMut(Option<SavedKey<'_>>, &[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut keys = SavedKeys::default();
-    let mut scans = Vec::new();
-    for (path, reference) in &group.files {
-        scans.push(ReadDisk::answer(open_file(path, reference)?.scan()).map_err(BackupError::from)?);
-    }
+    group.files.iter().try_for_each(|(path, reference)| open_file(path, reference).map(drop))?;
     each_merged(
-        scans,
+        &group.files,
         |error| BackupError::from(error).into(),
         |key, value| {
             let odd = |what: &dyn std::fmt::Display| {

@@ -1,6 +1,6 @@
 //! A group's state after the entries behind its files. The files are mapped, so memory holds only what those entries change.
 
-use std::ops::{Bound, Range};
+use std::ops::Range;
 
 use node::app::{App, HEAD_KEY, Storage, Stored};
 use node::backup::BackupError;
@@ -85,11 +85,7 @@ impl Replayed {
 
     /// Visits its entries, as those of a save.
     pub fn each_entry<E: From<BackupError>>(&self, visit: &mut Visit<'_, E>) -> Result<(), E> {
-        for (key, value) in
-            self.kv.as_ref().range((Bound::Unbounded, Bound::Unbounded), false).map_while(Result::ok)
-        {
-            visit(key, value)?;
-        }
+        self.kv.as_ref().for_each(visit)?;
         Ok(self.check()?)
     }
 }

@@ -2,7 +2,8 @@
 
 use std::ops::Deref;
 
-use super::{Access, SortedFile};
+use super::Reader;
+use super::SortedFile;
 use crate::error::SnapshotError;
 use crate::file::block::Item;
 
@@ -12,14 +13,14 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// # Errors
     ///
     /// `Corrupt`, for the index; the items end with `NotResident`, if that is asked for.
-    pub fn items_below_by(
-        &self,
+    pub(crate) fn items_below_by<'a>(
+        &'a self,
         end: Option<&[u8]>,
-        access: Access,
-    ) -> Result<FileItemsBack<'_, B>, SnapshotError> {
-        let index = self.index_by(access)?;
+        reader: Reader<'a>,
+    ) -> Result<FileItemsBack<'a, B>, SnapshotError> {
+        let index = self.index_by(reader.access)?;
         let blocks = end.map_or(index.len(), |end| index.below(end));
-        Ok(FileItemsBack { run: self, blocks, items: Vec::new(), end: end.map(<[u8]>::to_vec), access })
+        Ok(FileItemsBack { run: self, blocks, items: Vec::new(), end: end.map(<[u8]>::to_vec), reader })
     }
 }
 
@@ -31,13 +32,13 @@ pub struct FileItemsBack<'a, B> {
     /// Of the block that was read last, ascending.
     items: Vec<Item<'a>>,
     end: Option<Vec<u8>>,
-    access: Access,
+    reader: Reader<'a>,
 }
 
 impl<'a, B: Deref<Target = [u8]>> FileItemsBack<'a, B> {
     fn advance(&mut self) -> Result<Option<Item<'a>>, SnapshotError> {
         while self.items.is_empty() && self.blocks > 0 {
-            let block = self.run.block(self.blocks - 1, self.access)?;
+            let block = self.run.block(self.blocks - 1, self.reader)?;
             self.blocks -= 1;
             for item in block.items() {
                 let item = item.map_err(|damage| damage.of(&self.run.path))?;

@@ -4,9 +4,9 @@
 use std::ops::{Deref, Range};
 use std::path::Path;
 
+use super::Reader;
 use super::{Access, SortedFile, usize_range};
 use crate::error::{Damage, SnapshotError};
-use crate::file::block::{Block, Trust};
 use crate::file::block_states::BlockPlace;
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
@@ -23,9 +23,23 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         self.section(Section::Index).range().start..self.section(Section::Filters).range().end
     }
 
-    /// A section was loaded and verified.
-    pub fn set_section_resident(&self, section: Section) {
+    /// A section was loaded and verified, and perhaps copied.
+    pub fn set_section_resident(&self, section: Section, copy: Option<Box<[u8]>>) {
         self.sections_checked[section as usize].set(true);
+        copy.into_iter().for_each(|copy| _ = self.section_copies[section as usize].set(copy));
+    }
+
+    /// The size of the copies of its sections.
+    pub(crate) fn copied_bytes(&self) -> u64 {
+        self.section_copies.iter().filter_map(|copy| Some(copy.get()?.len() as u64)).sum()
+    }
+
+    #[inline]
+    fn section_bytes(&self, section: Section) -> &[u8] {
+        match self.section_copies[section as usize].get() {
+            Some(copy) => copy,
+            None => &self.bytes[self.section(section).range()],
+        }
     }
 
     /// Whether a section is resident. Without the index no block is but for the first, and who looks for another brings it first.
@@ -47,7 +61,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
                 self.sections_checked[section as usize].set(access == Access::Wait);
             }
         }
-        Ok(view(&self.layout.footer, &self.bytes))
+        Ok(view(&self.layout.footer, self.section_bytes(Section::Index)))
     }
 
     /// None: they are not resident. They are optional: without them a lookup may read one block too many.
@@ -57,7 +71,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 
     /// The filters, sound or not.
     pub(super) fn filter_bytes(&self) -> &[u8] {
-        &self.bytes[usize_range(self.layout.footer.filter_range())]
+        self.section_bytes(Section::Filters)
     }
 
     /// The first block, for the loader, before the index is resident: one entry of that is looked at. None: there is no
@@ -77,7 +91,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             let damage = Damage::new(footer.index_offset, "the index's first block is not the file's");
             return Err(damage.of(&self.path));
         }
-        Ok(Some(BlockPlace { entry }))
+        Ok(Some(BlockPlace { entry, is_key_block: false }))
     }
 
     /// Where [`SortedFile::first_place`] looks.
@@ -88,19 +102,21 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     }
 
     /// What the first block holds is found before the index is resident: there machines say what goes for the whole file.
-    pub(super) fn find_in_front(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
+    pub(super) fn find_in_front<'a>(
+        &'a self,
+        key: &[u8],
+        reader: Reader<'a>,
+    ) -> Result<Option<&'a [u8]>, SnapshotError> {
         if self.has_section(Section::Index) || !self.blocks.has(0) {
             return Ok(None);
         }
         let Some(place) = self.first_place()? else { return Ok(None) };
-        let block = Block::decode(&self.bytes[place.range()], &place.entry, Trust::CheckedBefore);
-        let found = block.and_then(|block| block.find(key, key_hash(key)));
+        let found = self.block_at(0, &place.entry, reader)?.find(key, key_hash(key));
         Ok(found.map_err(|damage| damage.of(&self.path))?.map(|item| item.value))
     }
 }
 
-fn view<'a>(footer: &Footer, file: &'a [u8]) -> IndexView<'a> {
-    let bytes = &file[usize_range(footer.index_range())];
+fn view<'a>(footer: &Footer, bytes: &'a [u8]) -> IndexView<'a> {
     IndexView::new(bytes, footer).expect("the footer's offsets were proven")
 }
 
@@ -136,7 +152,7 @@ impl SectionPlace {
     /// `Corrupt`.
     pub fn check(&self, file: &[u8], path: &Path) -> Result<(), SnapshotError> {
         let checked = match self.section {
-            Section::Index => view(&self.footer, file).check(&self.footer),
+            Section::Index => view(&self.footer, &file[self.range()]).check(&self.footer),
             Section::Filters => self.footer.check_filters(&file[self.range()]),
         };
         checked.map_err(|damage| damage.of(path))

@@ -3,16 +3,21 @@
 mod back;
 mod index;
 
+use std::borrow::Cow;
 use std::cell::Cell;
+use std::cell::OnceCell;
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Damage, SnapshotError};
-use crate::file::block::{Block, Item, Items, Trust};
+use crate::file::block::{Block, Item, Items};
+use crate::file::block_states::Decompressed;
 use crate::file::block_states::{BlockPlace, BlockStates};
+use crate::file::compression;
 use crate::file::hash::key_hash;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::order::OrderCheck;
+use crate::file::pins::Pins;
 use crate::format::file::{FOOTER_BYTES, IndexEntry};
 use crate::format::manifest::FileReference;
 
@@ -30,18 +35,37 @@ pub struct SortedFile<B> {
     layout: Layout,
     /// By [`Section`].
     sections_checked: [Cell<bool>; 2],
+    /// The sections in memory that the system cannot take back.
+    section_copies: [OnceCell<Box<[u8]>>; 2],
+    /// The decompressed blocks that its own `get` and `items` have read.
+    pins: Pins,
     pub(crate) blocks: BlockStates,
 }
 
 /// What a lookup does at a block that is not resident.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// Reads and verifies it, however long that takes. It is resident then.
+    /// Reads and verifies it, however long that takes. A raw block is resident then.
     Wait,
     /// Stops, and says which block: [`SnapshotError::NotResident`].
     Resident,
     /// Reads and verifies it, and forgets that it did.
     Peek,
+}
+
+/// A reader's way to blocks, and its hold on them.
+#[derive(Clone, Copy)]
+pub(crate) struct Reader<'a> {
+    pub access: Access,
+    pub pins: &'a Pins,
+}
+
+/// What a walk needs of each item.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Values,
+    /// What the key blocks have, if the file has any.
+    Briefs,
 }
 
 impl<B: Deref<Target = [u8]>> SortedFile<B> {
@@ -60,6 +84,8 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             path: path.to_path_buf(),
             layout,
             sections_checked: Default::default(),
+            section_copies: Default::default(),
+            pins: Pins::default(),
             blocks,
         })
     }
@@ -95,7 +121,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     ///
     /// `Corrupt`, for the index or a block that the search came by.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
-        self.get_by(key, Access::Wait)
+        self.get_by(key, self.own_reader())
     }
 
     /// The same, with a say in what happens at blocks that are not resident.
@@ -103,9 +129,13 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// # Errors
     ///
     /// As for [`SortedFile::get`]; `NotResident`, if that is asked for.
-    pub fn get_by(&self, key: &[u8], access: Access) -> Result<Option<&[u8]>, SnapshotError> {
-        match self.find_in_front(key)? {
-            None => self.find(key, self.index_by(access)?.candidates(key), access),
+    pub(crate) fn get_by<'a>(
+        &'a self,
+        key: &[u8],
+        reader: Reader<'a>,
+    ) -> Result<Option<&'a [u8]>, SnapshotError> {
+        match self.find_in_front(key, reader)? {
+            None => self.find(key, self.index_by(reader.access)?.candidates(key), reader),
             found => Ok(found),
         }
     }
@@ -116,7 +146,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     ///
     /// As for [`SortedFile::get`].
     pub fn get_filtered(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
-        self.get_filtered_by(key, Access::Wait)
+        self.get_filtered_by(key, self.own_reader())
     }
 
     /// The same, with a say in what happens at blocks that are not resident.
@@ -124,32 +154,39 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// # Errors
     ///
     /// As for [`SortedFile::get_by`].
-    pub fn get_filtered_by(&self, key: &[u8], access: Access) -> Result<Option<&[u8]>, SnapshotError> {
-        if let Some(found) = self.find_in_front(key)? {
+    pub(crate) fn get_filtered_by<'a>(
+        &'a self,
+        key: &[u8],
+        reader: Reader<'a>,
+    ) -> Result<Option<&'a [u8]>, SnapshotError> {
+        if let Some(found) = self.find_in_front(key, reader)? {
             return Ok(Some(found));
         }
-        let (index, filters, hash) = (self.index_by(access)?, self.filters(), key_hash(key));
+        let (index, filters, hash) = (self.index_by(reader.access)?, self.filters(), key_hash(key));
+        if filters.is_some_and(|filters| !index.may_hold_anywhere(filters, key, hash)) {
+            return Ok(None);
+        }
         let may_hold = |number: &usize| filters.is_none_or(|filters| index.may_hold(filters, *number, hash));
-        self.find(key, index.candidates(key).filter(may_hold), access)
+        self.find(key, index.candidates(key).filter(may_hold), reader)
     }
 
-    fn find(
-        &self,
+    fn find<'a>(
+        &'a self,
         key: &[u8],
         candidates: impl Iterator<Item = usize>,
-        access: Access,
-    ) -> Result<Option<&[u8]>, SnapshotError> {
+        reader: Reader<'a>,
+    ) -> Result<Option<&'a [u8]>, SnapshotError> {
         let hash = key_hash(key);
         for number in candidates {
             // A block that is not resident costs more than its filter.
             if !self.blocks.has(number)
                 && let Some(filters) = self.filters()
-                && !self.index_by(access)?.may_hold(filters, number, hash)
+                && !self.index_by(reader.access)?.may_hold(filters, number, hash)
             {
                 continue;
             }
             let found =
-                self.block(number, access)?.find(key, hash).map_err(|damage| damage.of(&self.path))?;
+                self.block(number, reader)?.find(key, hash).map_err(|damage| damage.of(&self.path))?;
             if let Some(item) = found {
                 return Ok(Some(item.value));
             }
@@ -159,7 +196,16 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 
     /// All items, in order.
     pub fn items(&self) -> FileItems<'_, B> {
-        FileItems { run: self, next_block: Some(0), items: None, from: Vec::new(), access: Access::Wait }
+        let blocks = 0..self.blocks.len() - self.layout.footer.key_blocks as usize;
+        FileItems { run: self, blocks, items: None, reader: self.own_reader() }
+    }
+
+    fn own_reader(&self) -> Reader<'_> {
+        Reader { access: Access::Wait, pins: &self.pins }
+    }
+
+    pub(crate) fn has_key_blocks(&self) -> bool {
+        self.layout.footer.key_blocks > 0
     }
 
     /// All items with a key of at least `key`, in order.
@@ -168,21 +214,29 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     ///
     /// `Corrupt`, for the index.
     pub fn items_from(&self, key: &[u8]) -> Result<FileItems<'_, B>, SnapshotError> {
-        self.items_from_by(key, Access::Wait)
+        self.items_from_by(key, Detail::Values, self.own_reader())
     }
 
     /// The same, with a say in what happens at blocks that are not resident.
-    ///
-    /// # Errors
-    ///
-    /// `Corrupt`, for the index; the items end with `NotResident`, if that is asked for.
-    pub fn items_from_by(&self, key: &[u8], access: Access) -> Result<FileItems<'_, B>, SnapshotError> {
-        let block = self.index_by(access)?.lower_bound(key);
-        Ok(FileItems { run: self, next_block: Some(block), items: None, from: key.to_vec(), access })
+    pub(crate) fn items_from_by<'a>(
+        &'a self,
+        key: &[u8],
+        detail: Detail,
+        reader: Reader<'a>,
+    ) -> Result<FileItems<'a, B>, SnapshotError> {
+        let index = self.index_by(reader.access)?;
+        let mut blocks = if detail == Detail::Briefs && self.has_key_blocks() {
+            runtime::mark!("store.reads_key_blocks");
+            index.len() + index.of_key_blocks().lower_bound(key)..index.all_len()
+        } else {
+            index.lower_bound(key)..index.len()
+        };
+        let seek = |first| self.block(first, reader)?.items_from(key).map_err(|damage| damage.of(&self.path));
+        Ok(FileItems { run: self, items: blocks.next().map(seek).transpose()?, blocks, reader })
     }
 
     /// Checks the next blocks, of about `bytes_max`: their checksums, each item's shape, the order of the keys and what `check`
-    /// says; at the end also the counts. Answers whether more is left. A file that passed is not checked again when it is read.
+    /// says; at the end also the counts. Answers whether more is left. The raw blocks that have passed are resident.
     ///
     /// # Errors
     ///
@@ -196,22 +250,25 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         let damaged = |damage: Damage| damage.of(&self.path);
         let (index, filters) = (self.index()?, self.filter_bytes());
         let mut bytes = 0;
-        while pass.next_block < index.len() {
+        while pass.next_block < index.all_len() {
             if bytes >= bytes_max {
                 return Ok(true);
             }
             let number = pass.next_block;
             let entry = index.entry(number);
-            let block = Block::decode(&self.bytes[block_range(&entry)], &entry, Trust::Check);
-            let block = block.map_err(damaged)?;
+            let raw = compression::read(&self.bytes[block_range(&entry)], &entry).map_err(damaged)?;
+            let block = Block::decode(&raw, &entry).map_err(damaged)?;
             let summary = &self.layout.summary;
             pass.order.block(summary, &entry, &index, number, filters, &block).map_err(damaged)?;
-            for item in block.items() {
+            for item in block.items().take_while(|_| number < index.len()) {
                 check(item.map_err(damaged)?)
                     .map_err(|reason| SnapshotError::Item { path: self.path.clone(), reason })?;
             }
-            bytes += block_range(&entry).len();
-            self.blocks.set(number, block_range(&entry).len());
+            bytes += raw.len();
+            // The first block has the head, which a machine reads at once.
+            if !entry.is_compressed() || number == 0 {
+                self.blocks.set(number, &entry, entry.is_compressed().then(|| raw[..].into()));
+            }
             pass.next_block += 1;
         }
         pass.order.end(&self.layout.summary).map_err(damaged)?;
@@ -227,7 +284,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     pub fn next_checked(&self, pass: &CheckPass, bytes_max: usize) -> Result<Range<usize>, SnapshotError> {
         let index = self.index()?;
         let mut range = None;
-        for number in pass.next_block..index.len() {
+        for number in pass.next_block..index.all_len() {
             let block = block_range(&index.entry(number));
             let range = range.get_or_insert(block.start..block.start);
             if range.len() >= bytes_max {
@@ -245,37 +302,54 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// `Corrupt`, for the index.
     pub fn place(&self, number: usize) -> Result<Option<BlockPlace>, SnapshotError> {
         let index = self.index()?;
-        Ok((number < index.len()).then(|| BlockPlace { entry: index.entry(number) }))
+        Ok((number < index.all_len())
+            .then(|| BlockPlace { entry: index.entry(number), is_key_block: number >= index.len() }))
     }
 
     /// About how many bytes the keys from `from` up to `to` take; 0 while the index is not resident.
     pub(crate) fn bytes_between(&self, from: &[u8], to: Option<&[u8]>) -> u64 {
         let Ok(index) = self.index_by(Access::Resident) else { return 0 };
-        let offset = |key: Option<&[u8]>| match key.map(|key| index.below(key)) {
-            Some(block) if block < index.len() => index.entry(block).block_offset,
+        let offset = |key: Option<&[u8]>| match key.map(|key| index.below(key)).or(Some(index.len())) {
+            Some(block) if block < index.all_len() => index.entry(block).block_offset,
             _ => self.layout.footer.index_offset,
         };
         offset(to).saturating_sub(offset(Some(from)))
     }
 
     /// Block `number`, whose place this is, was loaded and verified.
-    pub fn set_resident(&self, number: usize, place: &BlockPlace) {
-        self.blocks.set(number, place.range().len());
+    pub(crate) fn set_resident(&self, number: usize, place: &BlockPlace, block: Decompressed) {
+        self.blocks.set(number, &place.entry, block);
     }
 
-    fn block(&self, number: usize, access: Access) -> Result<Block<'_>, SnapshotError> {
+    fn block<'a>(&'a self, number: usize, reader: Reader<'a>) -> Result<Block<'a>, SnapshotError> {
+        self.block_at(number, &self.index_by(reader.access)?.entry(number), reader)
+    }
+
+    fn block_at<'a>(
+        &'a self,
+        number: usize,
+        entry: &IndexEntry,
+        Reader { access, pins }: Reader<'a>,
+    ) -> Result<Block<'a>, SnapshotError> {
+        let (stored, id) = (&self.bytes[block_range(entry)], (self.bytes.as_ptr().addr(), number));
         let is_resident = access != Access::Peek && self.blocks.use_block(number);
-        if !is_resident && access == Access::Resident {
-            return Err(SnapshotError::NotResident { block: number });
-        }
-        let trust = if is_resident { Trust::CheckedBefore } else { Trust::Check };
-        let entry = self.index_by(access)?.entry(number);
-        let block = Block::decode(&self.bytes[block_range(&entry)], &entry, trust);
-        let block = block.map_err(|damage| damage.of(&self.path))?;
-        if access == Access::Wait && !is_resident {
-            self.blocks.set(number, block_range(&entry).len());
-        }
-        Ok(block)
+        let known = match entry.is_compressed() {
+            false => is_resident.then_some(stored),
+            true => pins.get(id).or_else(|| Some(pins.share(id, self.blocks.decompressed(number)?))),
+        };
+        let raw = match known {
+            Some(raw) => raw,
+            None if access == Access::Resident => return Err(SnapshotError::NotResident { block: number }),
+            None => match compression::read(stored, entry).map_err(|damage| damage.of(&self.path))? {
+                Cow::Owned(raw) => pins.own(id, &raw, &self.path),
+                Cow::Borrowed(raw) if access == Access::Peek => raw,
+                Cow::Borrowed(raw) => {
+                    self.blocks.set(number, entry, None);
+                    raw
+                }
+            },
+        };
+        Block::decode(raw, entry).map_err(|damage| damage.of(&self.path))
     }
 }
 
@@ -289,31 +363,33 @@ pub struct CheckPass {
 /// The items of a [`SortedFile`]. Ends after the first error.
 pub struct FileItems<'a, B> {
     run: &'a SortedFile<B>,
-    /// None once it has ended.
-    next_block: Option<usize>,
+    /// The blocks behind that of `items`.
+    blocks: Range<usize>,
     items: Option<Items<'a>>,
-    from: Vec<u8>,
-    access: Access,
+    reader: Reader<'a>,
 }
 
 impl<'a, B: Deref<Target = [u8]>> FileItems<'a, B> {
     fn advance(&mut self) -> Result<Option<Item<'a>>, SnapshotError> {
         loop {
-            if let Some(items) = &mut self.items {
-                for item in items {
-                    let item = item.map_err(|damage| damage.of(&self.run.path))?;
-                    if item.key >= self.from.as_slice() {
-                        self.from.clear(); // all that follow are larger
-                        return Ok(Some(item));
-                    }
-                }
+            if let Some(item) = self.items.as_mut().and_then(Iterator::next) {
+                return item.map(Some).map_err(|damage| damage.of(&self.run.path));
             }
-            let Some(number) = self.next_block else { return Ok(None) };
-            if number >= self.run.index_by(self.access)?.len() {
-                return Ok(None);
+            let Some(number) = self.blocks.next() else { return Ok(None) };
+            let (items, index) =
+                (self.run.block(number, self.reader)?.items(), self.run.index_by(self.reader.access)?);
+            if items
+                .clone()
+                .next()
+                .is_some_and(|first| first.is_ok_and(|first| first.key != index.key(number)))
+            {
+                return Err(Damage::new(
+                    index.entry(number).block_offset,
+                    "a block starts with another key than the index says",
+                )
+                .of(&self.run.path));
             }
-            self.items = Some(self.run.block(number, self.access)?.items());
-            self.next_block = Some(number + 1);
+            self.items = Some(items);
         }
     }
 }
@@ -324,7 +400,7 @@ impl<'a, B: Deref<Target = [u8]>> Iterator for FileItems<'a, B> {
     fn next(&mut self) -> Option<Self::Item> {
         let item = self.advance();
         if !matches!(item, Ok(Some(_))) {
-            (self.next_block, self.items) = (None, None);
+            (self.blocks, self.items) = (0..0, None);
         }
         item.transpose()
     }
@@ -340,7 +416,7 @@ fn decode_layout(bytes: &[u8]) -> Result<Layout, Damage> {
 }
 
 pub(crate) fn expect(summary: &Summary, reference: &FileReference, path: &Path) -> Result<(), SnapshotError> {
-    let FileReference { name, offset: _, bytes, checksum } = reference;
+    let FileReference { name, bytes, checksum, .. } = reference;
     let fields = [
         ("the group", summary.group.to_string(), name.group.to_string()),
         ("the entry", summary.id.to_string(), name.id.to_string()),

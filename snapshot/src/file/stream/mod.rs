@@ -2,6 +2,7 @@
 
 mod verify;
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,17 +11,19 @@ use runtime::{Buffer, BufferMut, Disk, File};
 
 use crate::begun::Begun;
 use crate::error::{Damage, SnapshotError};
-use crate::file::block::{Block, Item, Items, Trust};
+use crate::file::block::{Block, Item, Items};
+use crate::file::compression;
 use crate::file::index::IndexView;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::reader::expect;
+use crate::format::file::PAGE_BYTES;
 use crate::format::file::{FOOTER_BYTES, HEADER_BYTES, IndexEntry};
 use crate::format::manifest::FileReference;
 
 /// What a pass over a file reads at once, unless a block is larger: others wait for the same disk, and for the thread while a piece
 /// is verified.
-const READ_BYTES: u64 = PIECE_BYTES as u64;
-/// The same as a size of memory: blocks begin on a page, so a piece takes no more.
+const READ_BYTES: u64 = (PIECE_BYTES - 2 * PAGE_BYTES) as u64;
+/// The memory of such a read, with the rest of its first and its last page.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// What is read while what came before is gone through: eight reads, as beside a busy shard one takes a few of its turns, however small
@@ -83,9 +86,20 @@ impl<F: File> FileStream<F> {
     /// # Errors
     ///
     /// `Io`, or `Corrupt` for the index.
-    pub async fn scan(mut self) -> Result<Scan<F>, SnapshotError> {
+    pub async fn scan(self) -> Result<Scan<F>, SnapshotError> {
+        self.scan_from(b"").await
+    }
+
+    /// The same from the block on that may have `key`.
+    pub(crate) async fn scan_from(mut self, key: &[u8]) -> Result<Scan<F>, SnapshotError> {
         self.load_index().await?;
-        Ok(Scan { run: self, next_block: 0, ahead: VecDeque::new(), spare: Vec::new() })
+        Ok(Scan {
+            next_block: self.index().lower_bound(key),
+            run: self,
+            pieces: 0,
+            ahead: VecDeque::new(),
+            spare: Vec::new(),
+        })
     }
 
     /// Opens the file that a manifest names, for a pass over all items.
@@ -118,11 +132,12 @@ impl<F: File> FileStream<F> {
     /// Consecutive blocks that are read at once, from block `first` on: at least one, unless there is none.
     fn blocks_from(&self, first: usize) -> Vec<IndexEntry> {
         let index = self.index();
-        let mut entries: Vec<IndexEntry> = Vec::new();
+        let (mut entries, mut plain_bytes): (Vec<IndexEntry>, _) = (Vec::new(), 0);
         for number in first..index.len() {
             let entry = index.entry(number);
             let start = entries.first().unwrap_or(&entry).block_offset;
-            let fits = end_of(&entry) - start <= READ_BYTES;
+            plain_bytes += entry.plain_bytes() as u64;
+            let fits = plain_bytes.max(end_of(&entry) - start) <= READ_BYTES;
             if !entries.is_empty() && !fits {
                 break;
             }
@@ -165,6 +180,8 @@ pub struct Scan<F> {
     run: FileStream<F>,
     /// The first block that is neither read nor on its way.
     next_block: usize,
+    /// The reads that were handed out. The read-ahead grows with them, since a pass may end early.
+    pieces: u64,
     /// Blocks on their way, the first first.
     ahead: VecDeque<(Vec<IndexEntry>, Begun<'static, Buffer>)>,
     /// Memory of what was gone through, for the next reads.
@@ -182,13 +199,14 @@ impl<F: File> Scan<F> {
     ///
     /// # Errors
     ///
-    /// `Io`, or `Corrupt` for a file that is cut off. The pass is over then.
+    /// `Io`, or `Corrupt`. The pass is over then.
     pub async fn next(&mut self) -> Result<Option<Blocks>, SnapshotError> {
         self.begin_reads().await;
         let Some((entries, read)) = self.ahead.pop_front() else { return Ok(None) };
         let bytes = read.end().await?;
         self.begin_reads().await;
-        Ok(Some(Blocks { bytes, path: self.run.path.clone(), entries }))
+        self.pieces += 1;
+        Blocks::read(bytes, entries, &self.run.path).map(Some).map_err(|damage| damage.of(&self.run.path))
     }
 
     /// These are gone through: their memory serves the next reads. No more comes back than was read.
@@ -202,9 +220,10 @@ impl<F: File> Scan<F> {
 
     async fn begin_reads(&mut self) {
         let bytes = |(entries, _): &(Vec<IndexEntry>, _)| {
-            entries.iter().map(|one| u64::from(one.block_bytes)).sum::<u64>()
+            entries.iter().map(|one| one.plain_bytes() as u64).sum::<u64>()
         };
-        while (self.ahead.is_empty() || self.ahead.iter().map(bytes).sum::<u64>() < AHEAD_BYTES)
+        while (self.ahead.is_empty()
+            || self.ahead.iter().map(bytes).sum::<u64>() < AHEAD_BYTES.min(self.pieces / 8 * READ_BYTES))
             && let Some(read) = self.begin().await
         {
             self.ahead.push_back(read);
@@ -226,37 +245,54 @@ impl<F: File> Scan<F> {
     }
 }
 
-/// Consecutive data blocks in memory.
+/// Consecutive data blocks in memory, whose checksums are verified.
 pub struct Blocks {
     bytes: Buffer,
+    /// All blocks in their raw form, if one is compressed.
+    decompressed: Option<Vec<u8>>,
     path: PathBuf,
-    entries: Vec<IndexEntry>,
+    blocks: Vec<(IndexEntry, Range<usize>)>,
 }
 
 impl Blocks {
+    fn read(bytes: Buffer, entries: Vec<IndexEntry>, path: &Path) -> Result<Blocks, Damage> {
+        let base = entries.first().map_or(0, |entry| entry.block_offset);
+        let mut decompressed = entries
+            .iter()
+            .any(IndexEntry::is_compressed)
+            .then(|| Vec::with_capacity(entries.iter().map(IndexEntry::plain_bytes).sum()));
+        let mut blocks = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let mut range =
+                crate::file::reader::usize_range(entry.block_offset - base..end_of(&entry) - base);
+            let block: Cow<'_, [u8]> = compression::read(&bytes[range.clone()], &entry)?;
+            if let Some(all) = &mut decompressed {
+                range = all.len()..all.len() + block.len();
+                all.extend_from_slice(&block);
+            }
+            blocks.push((entry, range));
+        }
+        Ok(Blocks { bytes, decompressed, path: path.to_path_buf(), blocks })
+    }
+
     fn blocks(&self) -> impl Iterator<Item = Result<Block<'_>, Damage>> {
-        let base = self.entries.first().map_or(0, |entry| entry.block_offset);
-        self.entries.iter().map(move |entry| {
-            let within = crate::file::reader::usize_range(entry.block_offset - base..end_of(entry) - base);
-            Block::decode(&self.bytes[within], entry, Trust::Check)
-        })
+        self.blocks.iter().map(|(entry, range)| Block::decode(&self.bytes()[range.clone()], entry))
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes
+        self.decompressed.as_deref().unwrap_or(&self.bytes)
     }
 
     /// Where an item of these blocks is in their bytes.
     pub(crate) fn place(&self, item: &Item<'_>) -> Place {
         let range = |part: &[u8]| {
-            let start = part.as_ptr().addr() - self.bytes.as_ptr().addr();
+            let start = part.as_ptr().addr() - self.bytes().as_ptr().addr();
             start..start + part.len()
         };
         Place { key: range(item.key), value: range(item.value) }
     }
 
-    /// The items, in order. Each block's checksum is verified when its first item is asked for; ends after the
-    /// first error.
+    /// The items, in order. They end after the first error.
     ///
     /// Each step's error is `Corrupt`.
     pub fn items(&self) -> impl Iterator<Item = Result<Item<'_>, SnapshotError>> {

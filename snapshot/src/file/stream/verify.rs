@@ -8,8 +8,9 @@ use runtime::File;
 use super::{FileStream, end_of};
 use crate::begun::Begun;
 use crate::error::{Damage, SnapshotError};
-use crate::file::block::{Block, Trust};
+use crate::file::block::Block;
 use crate::file::checksums::{ChecksumTable, Rolling};
+use crate::file::compression;
 use crate::file::index::IndexView;
 use crate::file::layout::Layout;
 use crate::file::order::OrderCheck;
@@ -35,7 +36,7 @@ impl Blocks<'_> {
     /// Checks the blocks that end in the next piece of the file, which begins at byte `start`.
     fn check_piece(&mut self, start: u64, piece: &[u8]) -> Result<(), Damage> {
         let end = start + piece.len() as u64;
-        while self.next < self.index.len() {
+        while self.next < self.index.all_len() {
             let entry = self.index.entry(self.next);
             if entry.block_offset >= end {
                 break;
@@ -59,7 +60,8 @@ impl Blocks<'_> {
     }
 
     fn check(&mut self, entry: &IndexEntry, bytes: &[u8]) -> Result<(), Damage> {
-        let block = Block::decode(bytes, entry, Trust::Check)?;
+        let bytes = compression::read(bytes, entry)?;
+        let block = Block::decode(&bytes, entry)?;
         self.order.block(&self.layout.summary, entry, &self.index, self.next, self.filters, &block)
     }
 }

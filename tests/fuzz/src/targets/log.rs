@@ -100,13 +100,19 @@ fn snapshot(disk: &MemoryDisk, id: EntryId) -> Vec<u8> {
     let membership = Config::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).encode();
     let (folder, _) = block_on(Folder::open(disk.clone(), &dir, &[], Limits::default())).expect("it opens");
     let slot = folder.begin_build(GroupId(1), id).expect("nothing else is built");
-    let spec = BuildSpec { store: STORE, shard: 0, membership: membership.clone() };
+    let spec = BuildSpec {
+        store: STORE,
+        shard: 0,
+        membership: membership.clone(),
+        encoding: snapshot::Encoding::Raw,
+    };
     let mut builder = block_on(Builder::create(slot, spec)).expect("it is created");
     for (key, value) in super::snapshots::kv_items(3) {
         let _room = builder.push(&key, &value).expect("items are in order");
     }
     let finished = block_on(builder.finish()).expect("it is written");
-    Manifest { group: GroupId(1), id, membership, runs: vec![finished.reference], dead_bytes: 0 }.encode()
+    Manifest { group: GroupId(1), id, membership, runs: vec![vec![finished.reference]], dead_bytes: 0 }
+        .encode()
 }
 
 /// A flag has checksums right, the rest are patches of a shard's files: it is opened as at a start.

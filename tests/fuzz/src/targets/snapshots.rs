@@ -7,6 +7,7 @@ use raft::{EntryId, GroupId, Index, Term};
 use ringraft::StateMachine;
 use ringraft::kv::entry::{Entry, save_key};
 use ringraft::kv::{Kv, Position};
+use snapshot::Encoding;
 use snapshot::fuzzing::repair;
 use snapshot::{
     BuildSpec, Builder, FileReference, FileStream, Finished, Folder, Limits, Manifest, Room, SnapshotName,
@@ -48,11 +49,15 @@ pub fn kv_items(count: u32) -> Items {
 /// If it cannot be built.
 #[must_use]
 pub fn build(items: &Items) -> (Vec<u8>, FileReference) {
+    build_as(items, Encoding::Padded)
+}
+
+fn build_as(items: &Items, encoding: Encoding) -> (Vec<u8>, FileReference) {
     let disk = MemoryDisk::default();
     let (folder, _) =
         block_on(Folder::open(disk.clone(), Path::new(DIR), &[], Limits::default())).expect("it opens");
     let slot = folder.begin_build(GROUP, ID).expect("nothing else is built");
-    let spec = BuildSpec { store: [7; 16], shard: 0, membership: b"members".to_vec() };
+    let spec = BuildSpec { store: [7; 16], shard: 0, membership: b"members".to_vec(), encoding };
     let mut builder = block_on(Builder::create(slot, spec)).expect("it is created");
     for (key, value) in items {
         if builder.push(key, value).expect("items are in order") == Room::Flush {
@@ -65,19 +70,31 @@ pub fn build(items: &Items) -> (Vec<u8>, FileReference) {
     (bytes, reference)
 }
 
-/// An empty file, a small one, one of several blocks, one with equal keys.
+/// An empty file, a small one, one of several blocks, one with equal keys. Then files of version 2, two of them with key blocks.
 fn bases() -> &'static [Vec<u8>] {
     static BASES: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     BASES.get_or_init(|| {
         let twice: Items = vec![(b"k".to_vec(), b"1".to_vec()), (b"k".to_vec(), b"2".to_vec())];
-        [Vec::new(), kv_items(3), kv_items(400), twice].iter().map(|items| build(items).0).collect()
+        let long = Items::from_iter(kv_items(30).into_iter().map(|(key, value)| (key, value.repeat(8))));
+        let new = [
+            (&long, Encoding::Raw),
+            (&long, Encoding::Lz4),
+            (&long, Encoding::Zstd),
+            (&kv_items(9), Encoding::Lz4),
+        ]
+        .map(|(items, encoding)| build_as(items, encoding).0);
+        [Vec::new(), kv_items(3), kv_items(400), twice]
+            .iter()
+            .map(|items| build(items).0)
+            .chain(new)
+            .collect()
     })
 }
 
 /// Flags: which file is patched, whether its checksums are right. Both readers must agree about it.
 pub fn file(data: &[u8]) {
     let mut feed = Feed(data);
-    let (base, repaired) = (usize::from(feed.below(4)), feed.flag());
+    let (base, repaired) = (usize::from(feed.below(8)), feed.flag());
     let mut files = [bases()[base].clone()];
     patches::apply(&mut files, &mut feed);
     if repaired {
@@ -135,7 +152,7 @@ fn restore(run: FileStream<crate::disk::MemoryFile>, sound: bool, items: &Items)
 #[must_use]
 pub fn file_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    for (base, bytes) in (0..4).zip(bases()) {
+    for (base, bytes) in (0..).zip(bases()) {
         seeds.extend([vec![base, 0], vec![base, 1]]);
         let footer = u32::try_from(bytes.len() - 128).expect("small");
         for field in (8..100).step_by(8) {
@@ -166,8 +183,10 @@ pub fn manifest(data: &[u8]) {
 #[must_use]
 pub fn manifest_seeds() -> Vec<Vec<u8>> {
     let name = SnapshotName { group: GROUP, id: ID, build: 1 };
-    let run = FileReference { name, offset: 0, bytes: 8192, checksum: 5 };
+    let run = FileReference::new(name, 8192, 5);
     let manifest =
         |runs| Manifest { group: GROUP, id: ID, membership: b"members".to_vec(), runs, dead_bytes: 0 };
-    [vec![run], vec![run, run]].map(|runs| [&[1], &*manifest(runs).encode()].concat()).to_vec()
+    [vec![vec![run]], vec![vec![run]; 2], vec![vec![run, FileReference { plain_bytes: 9000, ..run }]]]
+        .map(|runs| [&[1], &*manifest(runs).encode()].concat())
+        .to_vec()
 }

@@ -5,7 +5,6 @@ use std::num::NonZeroU64;
 use clap::Args;
 use redis::rdb::Element;
 use redis::types::StoredString;
-use runtime::ReadDisk;
 use serde::Serialize;
 
 use super::files::{Files, Found, State, failure, missing};
@@ -160,14 +159,14 @@ impl DumpArgs {
 
 /// Visits the merged entries of `files`, which are given newest first.
 fn each_entry(files: &[&Found], visit: &mut Visit<'_, Failure>) -> Result<(), Failure> {
-    let mut scans = Vec::new();
+    let mut located = Vec::new();
     for found in files {
         if found.state == State::Missing {
             return Err(missing(found));
         }
-        scans.push(ReadDisk::answer(found.open().map_err(failure)?.scan()).map_err(failure)?);
+        located.push((found.path.clone(), found.open().map_err(failure)?.summary().reference(found.name)));
     }
-    each_merged(scans, failure, visit)
+    each_merged(&located, failure, visit)
 }
 
 pub(super) fn run(args: &DumpArgs) -> Result<(), Failure> {

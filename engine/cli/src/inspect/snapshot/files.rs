@@ -50,7 +50,7 @@ impl Found {
 
 /// The files of a shard.
 pub(super) struct Files {
-    /// By group, the newest state first.
+    /// By group. Its live files come last, in the order of its manifest.
     pub(super) files: Vec<Found>,
     /// Records of the log that do not say which files are a group's state.
     pub(super) problems: Vec<String>,
@@ -65,7 +65,7 @@ impl Files {
         for group in &log.recovered().groups {
             let Some(record) = &group.snapshot else { continue };
             match Manifest::decode(record) {
-                Ok(manifest) => live.extend(manifest.runs),
+                Ok(manifest) => live.extend(manifest.runs.concat()),
                 Err(error) => problems.push(format!("group {}: {error}", group.group)),
             }
         }
@@ -87,14 +87,17 @@ impl Files {
             };
             files.push(Found { name, path, state, file_bytes: data.len(), reference: reference.copied() });
         }
-        for run in live {
+        for &run in &live {
             if !files.iter().any(|file| file.name == run.name && file.state == State::Live) {
                 let path = dir.join(run.name.file_name());
                 let (name, reference) = (run.name, Some(run));
                 files.push(Found { name, path, state: State::Missing, file_bytes: 0, reference });
             }
         }
-        files.sort_unstable_by_key(|file| (file.name.group, std::cmp::Reverse(file.name), file.path.clone()));
+        let place = |file: &Found| live.iter().position(|run| Some(*run) == file.reference);
+        files.sort_by_cached_key(|file| {
+            (file.name.group, place(file), std::cmp::Reverse(file.name), file.path.clone())
+        });
         Ok(Files { files, problems })
     }
 

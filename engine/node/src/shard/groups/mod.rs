@@ -520,7 +520,7 @@ impl Groups {
                 replica.expire(turn.now, &mut turn.answers);
                 let (has_no_room, is_busy) = (
                     replica.raft().is_leader() && is_log_full,
-                    router.cause() == Cause::NoRoom || replica.is_locked(),
+                    router.cause() != Cause::NoLeader || replica.is_locked(),
                 );
                 router.expire(turn.now, &mut turn.answers, |head| head.refusal(has_no_room, is_busy));
             }
@@ -533,7 +533,7 @@ impl Groups {
             let router = &mut self.hosted[*group].router;
             self.dirty_absent.extend(router.has_waiting().then_some(*group));
             if turn.now >= router.earliest_timeout() {
-                let is_busy = router.cause() == Cause::NoRoom;
+                let is_busy = router.cause() != Cause::NoLeader;
                 router.expire(turn.now, &mut turn.answers, |head| head.refusal(false, is_busy));
             }
         }

@@ -24,12 +24,17 @@ const SCRUB_AFTER_START: Duration = Duration::from_millis(50);
 /// The scrub waits this long after a read has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The block loads of a shard. One job runs at a time.
+/// The most rounds under way. Each takes a thread that may block, and one of those is left to other work.
+const ROUNDS_MAX: usize = runtime::BLOCKING_THREADS - 1;
+
+/// The block loads of a shard.
 pub(super) struct Blocks {
     jobs: Spawner<BlocksLoaded>,
     /// Replicas that wait for the next job.
     waiting: Vec<usize>,
-    is_loading: bool,
+    /// The rounds under way, and the count of all.
+    loading: usize,
+    rounds: u64,
     scrub_from: Time,
     /// The damaged file that ends the shard.
     damaged: Option<PathBuf>,
@@ -37,6 +42,7 @@ pub(super) struct Blocks {
 
 /// The result of a job, and the replicas that waited for it.
 pub(crate) struct BlocksLoaded {
+    round: u64,
     waiting: Vec<usize>,
     result: Result<Vec<Load>, SnapshotError>,
 }
@@ -46,7 +52,8 @@ impl Blocks {
         Blocks {
             jobs,
             waiting: Vec::new(),
-            is_loading: false,
+            loading: 0,
+            rounds: 0,
             scrub_from: now + SCRUB_AFTER_START,
             damaged: None,
         }
@@ -60,16 +67,25 @@ impl Blocks {
 
     /// Starts a job for the missed blocks, or else for the scrub. Returns the replicas whose blocks came
     /// meanwhile.
-    pub(super) fn begin_load<D: Disk>(&mut self, turn: &mut Turn, files: &Files<D>) -> Vec<usize> {
+    pub(super) fn begin_load<D: Disk>(
+        &mut self,
+        turn: &mut Turn,
+        groups: &mut Groups,
+        files: &Files<D>,
+    ) -> Vec<usize> {
         let (cache, mut ready) = (&files.loader.cache, Vec::new());
-        if self.is_loading || self.waiting.is_empty() && cache.is_scrubbed() {
+        if self.waiting.is_empty() && (cache.is_scrubbed() || self.loading > 0) || self.loading >= ROUNDS_MAX
+        {
             return ready;
         }
-        let mut loads = cache.take_wanted();
+        self.rounds += 1;
+        let (mut loads, round) = (cache.take_wanted(), self.rounds);
+        self.waiting.iter().for_each(|replica| groups[*replica].await_round(round));
         if loads.is_empty() {
             ready = std::mem::take(&mut self.waiting);
+            ready.retain(|replica| groups[*replica].end_round(round));
             turn.has_more |= !ready.is_empty();
-            if !turn.is_stopping && turn.now >= self.scrub_from {
+            if self.loading == 0 && !turn.is_stopping && turn.now >= self.scrub_from {
                 loads.extend(
                     cache.next_to_scrub(SCRUB_BYTES, turn.now >= turn.pacer.ready_at(Chore::ScrubBlocks)),
                 );
@@ -77,9 +93,9 @@ impl Blocks {
         }
         if !loads.is_empty() {
             let (loader, waiting) = (files.loader.clone(), std::mem::take(&mut self.waiting));
-            self.is_loading = true;
+            self.loading += 1;
             self.jobs.spawn(async move {
-                BlocksLoaded { waiting, result: loader.load(&loads).await.map(|()| loads) }
+                BlocksLoaded { round, waiting, result: loader.load(&loads).await.map(|()| loads) }
             });
         }
         ready
@@ -93,7 +109,8 @@ impl Blocks {
         files: &Files<D>,
         loaded: BlocksLoaded,
     ) -> Vec<usize> {
-        self.is_loading = false;
+        self.loading -= 1;
+        loaded.waiting.iter().for_each(|replica| _ = groups[*replica].end_round(loaded.round));
         let is_lost =
             |error: &SnapshotError| error.is_unreadable() && !runtime::mutant!("blocks.unreadable_is_empty");
         let cache = &files.loader.cache;
@@ -103,7 +120,7 @@ impl Blocks {
                 turn.pacer.scrubbed(turn.now, Chore::ScrubBlocks, not_kept);
                 cache.loaded(&loads);
                 let metrics = turn.metrics();
-                metrics.blocks_bytes.set(cache.bytes());
+
                 metrics.blocks_brought_total.add(loads.iter().map(Load::blocks).sum());
                 metrics.blocks_waits_total.add(loaded.waiting.len() as u64);
             }
@@ -141,7 +158,7 @@ impl Blocks {
 
     /// When the scrub goes on.
     pub(super) fn deadline<D: Disk>(&self, pacer: &Pacer, files: &Files<D>) -> Time {
-        let is_idle = self.is_loading || files.loader.cache.is_scrubbed();
+        let is_idle = self.loading > 0 || files.loader.cache.is_scrubbed();
         if is_idle { Time::NEVER } else { pacer.ready_at(Chore::ScrubBlocks).max(self.scrub_from) }
     }
 
@@ -156,7 +173,7 @@ impl Blocks {
 fn stop_owner<D: Disk>(groups: &mut Groups, files: &Files<D>, error: &SnapshotError) {
     let folder = files.folder();
     let owns = |group| {
-        let mut runs = folder.manifest(group).into_iter().flat_map(|manifest| manifest.runs);
+        let mut runs = folder.manifest(group).into_iter().flat_map(|manifest| manifest.runs.concat());
         runs.any(|run| Some(&*folder.path(run.name)) == error.path())
     };
     if let Some(number) = groups.numbers().find(|number| owns(groups[*number].group())) {

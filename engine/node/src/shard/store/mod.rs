@@ -7,8 +7,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `plan.rs`, `checkpoints.rs` | which group is flushed next; the steps from a flush to a shorter log |
-//! | `compactions.rs`, `space.rs` | when dead bytes are worth a compaction; when the disk counts as full |
+//! | `plan.rs`, `checkpoints/` | which group is flushed next; the steps from a flush to a shorter log |
+//! | `compactor.rs` | runs compactions, on any shard |
+//! | `group_files.rs`, `space.rs` | when dead bytes are worth a compaction; when the disk counts as full |
 //! | `files.rs` | the folder of sorted files; deletes the unused ones |
 //! | `blocks.rs`, `maintenance.rs` | loads blocks into the cache; runs the state machines' maintenance |
 //! | `scrub.rs` | verifies all files at intervals |
@@ -17,8 +18,9 @@
 
 mod blocks;
 mod checkpoints;
-mod compactions;
+mod compactor;
 mod files;
+mod group_files;
 mod maintenance;
 mod mutants;
 mod plan;
@@ -35,6 +37,7 @@ use raftlog::Log;
 use runtime::{Disk, SocketId};
 use snapshot::Loader;
 
+use self::compactor::CompactorJob;
 use super::background::Spawner;
 use super::groups::Groups;
 #[cfg(feature = "simulation")]
@@ -46,6 +49,7 @@ use super::turn::Turn;
 use crate::base::fatal::Fatal;
 use crate::base::io::Input;
 use crate::request::files::{Asker, FilesRequest};
+use crate::shard::message::{StepId, StepResult};
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
 use files::Files;
@@ -64,7 +68,8 @@ pub(super) struct Store<D: Disk> {
 
 /// The result of a job of the store.
 pub(super) enum StoreJob<D: Disk> {
-    Flushed(FlushDone),
+    Flushed(Box<FlushDone>),
+    Compactor(CompactorJob),
     Loaded(BlocksLoaded),
     Scrubbed(Scrubbed),
     Transfer(Box<TransferJob<D>>),
@@ -72,6 +77,13 @@ pub(super) enum StoreJob<D: Disk> {
     Deleted(usize),
     /// The free bytes of the disk, if it tells them.
     Measured(Option<u64>),
+}
+
+impl<D: Disk> StoreJob<D> {
+    /// The result of a step that another shard has run.
+    pub(super) fn stepped(id: StepId, result: StepResult) -> StoreJob<D> {
+        StoreJob::Compactor(CompactorJob::Stepped(id, result))
+    }
 }
 
 impl<D: Disk> Store<D> {
@@ -83,7 +95,13 @@ impl<D: Disk> Store<D> {
     ) -> Store<D> {
         let files = Files::new(disk, loader, jobs.map(StoreJob::Deleted));
         Store {
-            checkpoints: Checkpoints::new(&turn.settings, log, files, jobs.map(StoreJob::Flushed)),
+            checkpoints: Checkpoints::new(
+                &turn.settings,
+                log,
+                files,
+                jobs.map(|done| StoreJob::Flushed(Box::new(done))),
+                jobs.map(StoreJob::Compactor),
+            ),
             blocks: Blocks::new(turn.now, jobs.map(StoreJob::Loaded)),
             scrub: Scrub::new(turn, jobs.map(StoreJob::Scrubbed)),
             transfers: Transfers::new(turn.settings.boot, &jobs.map(|job| StoreJob::Transfer(Box::new(job)))),
@@ -111,7 +129,8 @@ impl<D: Disk> Store<D> {
         job: StoreJob<D>,
     ) {
         match job {
-            StoreJob::Flushed(done) => self.checkpoints.finish_flush(turn, log, groups, done),
+            StoreJob::Flushed(done) => self.checkpoints.finish_flush(turn, log, groups, *done),
+            StoreJob::Compactor(job) => self.checkpoints.finish_compaction_job(turn, groups, job),
             StoreJob::Loaded(loaded) => {
                 let ready = self.blocks.finish_load(turn, groups, self.checkpoints.files(), loaded);
                 self.resume(groups, ready);
@@ -132,6 +151,11 @@ impl<D: Disk> Store<D> {
                 turn.free_bytes = if log.is_disk_full() { 0 } else { free_bytes.unwrap_or(u64::MAX) };
             }
         }
+    }
+
+    /// Runs a step of another shard's compaction.
+    pub(super) fn run_step(&self, turn: &Turn, id: StepId, step: snapshot::Step) {
+        self.checkpoints.run_step(turn, id, step);
     }
 
     /// Publishes the checkpoints whose records have become durable.
@@ -164,6 +188,7 @@ impl<D: Disk> Store<D> {
             self.measurements.spawn(async move { disk.free_bytes(folder.dir()).await });
         }
         self.checkpoints.maintain(turn, groups, &mut self.blocks, self.transfers.is_receiving());
+        self.checkpoints.compact(turn, log, groups);
         self.checkpoints.begin_flush(turn, groups);
         if has_transfers {
             let (transfers, mut context) = self.transfers(turn, log, peers, groups);
@@ -182,7 +207,7 @@ impl<D: Disk> Store<D> {
                     let files = (!dataset.is_weighed)
                         .then(|| self.checkpoints.files().folder().manifest(group))
                         .flatten();
-                    Some(dataset.bytes.max(files.map_or(0, |files| files.bytes())))
+                    Some(dataset.bytes.max(files.map_or(0, |files| files.plain_bytes())))
                 };
                 let bytes = router.guest().map(|guest| guest.bulletin.bytes).or_else(own);
                 turn.directory.groups.publish_bytes(group, bytes.unwrap_or(0));
@@ -203,8 +228,11 @@ impl<D: Disk> Store<D> {
         log: &mut ShardLog<D>,
         groups: &mut Groups,
     ) -> Option<usize> {
-        let is_stored =
-            |replica| !self.checkpoints.is_under_way(replica) && !self.transfers.has_snapshot_of(replica);
+        let is_stored = |replica| {
+            !self.checkpoints.is_under_way(replica)
+                && !self.checkpoints.is_recording(replica)
+                && !self.transfers.has_snapshot_of(replica)
+        };
         let (replica, group) = groups.destroy_retired(turn, log, is_stored)?;
         self.checkpoints.forget(log.building(), replica, group);
         Some(replica)
@@ -257,7 +285,7 @@ impl<D: Disk> Store<D> {
     /// # Errors
     /// [`Fatal::Corruption`]: a damaged block was met. This turn's answers must not leave.
     pub(super) fn load_blocks(&mut self, turn: &mut Turn, groups: &mut Groups) -> Result<(), Fatal> {
-        let ready = self.blocks.begin_load(turn, self.checkpoints.files());
+        let ready = self.blocks.begin_load(turn, groups, self.checkpoints.files());
         self.resume(groups, ready);
         self.blocks.check(turn.shard, self.checkpoints.files())
     }
@@ -346,7 +374,7 @@ impl<D: Disk> Store<D> {
     /// The files that the records of a group name.
     pub(super) fn checkpoint_files(&self, group: raft::GroupId) -> SnapshotLook {
         let files = |manifest: &snapshot::Manifest| {
-            manifest.runs.iter().map(|run| run.name.file_name()).collect::<Vec<_>>()
+            manifest.files().map(|run| run.name.file_name()).collect::<Vec<_>>()
         };
         SnapshotLook {
             group,

@@ -24,7 +24,7 @@ pub(super) fn after_record<D: Disk>(files: &Files<D>, log: &mut Log<D>, raft: &R
 
 /// The newest file of the group of `name`, if that is newer than `name`.
 pub(super) fn newer_file<D: Disk>(files: &Files<D>, name: SnapshotName) -> Option<SnapshotName> {
-    let newest = files.folder().manifest(name.group)?.runs.first()?.name;
+    let newest = files.folder().manifest(name.group)?.files().next()?.name;
     (newest.id > name.id).then_some(newest)
 }
 

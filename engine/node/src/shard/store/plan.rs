@@ -101,15 +101,34 @@ impl CheckpointPlan {
         self.unflushed_bytes > self.unflushed_bytes_max
     }
 
-    /// Whether the log is full or over half its cap, or the memtables are full.
+    pub(super) fn set_limits(&mut self, after_bytes: u64, unflushed_bytes_max: u64) {
+        (self.after_bytes, self.unflushed_bytes_max) = (after_bytes, unflushed_bytes_max);
+    }
+
+    /// Whether the memtables must be flushed now, if writers are not to be slowed.
+    pub(super) fn are_memtables_half_full(&self) -> bool {
+        self.unflushed_bytes > self.unflushed_bytes_max / 2
+    }
+
+    /// How hard writers are slowed, in thousandths: from five eighths of the memtables' limit up to fifteen sixteenths.
+    pub(super) fn pressure(&self) -> u64 {
+        let sixteenth = (self.unflushed_bytes_max / 16).max(1);
+        (self.unflushed_bytes.saturating_sub(10 * sixteenth).saturating_mul(200) / sixteenth).min(1000)
+    }
+
+    /// Whether the log is full or over half its cap, or the memtables slow writers.
     pub(super) fn is_near_cap(&self, log: LogFacts) -> bool {
-        log.is_full || log.live_bytes > self.cap_bytes / 2 || self.are_memtables_full()
+        log.is_full || log.live_bytes > self.cap_bytes / 2 || self.pressure() > 0
     }
 
     /// How far the checkpoints lag the log.
     pub(super) fn lag(&self, log: LogFacts) -> Lag {
         let bytes = self.grown_bytes(log);
-        Lag { bytes, rounds: bytes / self.after_bytes.max(1), is_near_cap: self.is_near_cap(log) }
+        Lag {
+            bytes,
+            rounds: (bytes / self.after_bytes.max(1)).max(self.are_memtables_half_full().into()),
+            is_near_cap: self.is_near_cap(log),
+        }
     }
 
     /// Whether a round is due. It waits for the queued replicas, but in a full log not for those that have failed.
@@ -117,7 +136,7 @@ impl CheckpointPlan {
         if log.is_full {
             return self.queue.iter().all(|number| self.failed.contains(number));
         }
-        self.queue.is_empty() && (self.grown_bytes(log) >= self.after_bytes || self.are_memtables_full())
+        self.queue.is_empty() && (self.grown_bytes(log) >= self.after_bytes || self.are_memtables_half_full())
     }
 
     /// The log's growth since the newest round began.

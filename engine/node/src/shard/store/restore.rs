@@ -69,18 +69,17 @@ impl LoadError {
     }
 }
 
-/// Checks a manifest's files: all are of its group, the newest is at its entry, and the others follow in
-/// descending order.
+/// Checks a manifest's files: all are of its group, the newest is at its entry, and none is named twice.
 pub(super) fn check_files(manifest: &Manifest) -> Result<(), &'static str> {
-    let names = manifest.runs.iter().map(|run| run.name);
+    let names = manifest.files().map(|run| run.name);
     if names.clone().next().is_none_or(|newest| newest.id != manifest.id) {
         return Err("its newest file stands at another entry");
     }
     if names.clone().any(|name| name.group != manifest.group) {
         return Err("it has a file of another group");
     }
-    if !names.is_sorted_by(|newer, older| newer.id.index > older.id.index) {
-        return Err("its files are not in order");
+    if std::collections::BTreeSet::from_iter(names.clone()).len() != names.count() {
+        return Err("it names a file twice");
     }
     Ok(())
 }
@@ -108,7 +107,7 @@ pub(crate) async fn open_snapshots<D: Disk>(
         folder.collect().await?;
     }
     // All or nothing: checking a part would be slow and protect little. The scrub verifies the rest later.
-    let bytes: u64 = manifests.iter().flat_map(|manifest| &manifest.runs).map(|run| run.bytes).sum();
+    let bytes: u64 = manifests.iter().map(Manifest::bytes).sum();
     let mode = OpenMode { is_whole: bytes <= serving.checked_at_start_bytes, rests: heals };
     let loader = Loader::new(folder, pager, serving.mapped_bytes_max);
     let (mut groups, mut loaded) = (groups.into_iter().peekable(), Vec::new());
@@ -161,8 +160,8 @@ async fn load<D: Disk>(
     runtime::mark!("start.from_snapshot");
     check_files(manifest).map_err(|problem| record_error(manifest.group, problem))?;
     machine.open(loader, manifest, mode).await?;
-    let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
-    let files = manifest.runs.len();
+    let bytes: u64 = manifest.bytes();
+    let files = manifest.files().count();
     tracing::info!(group = %manifest.group, id = %manifest.id, bytes, files, "loaded a snapshot");
     Ok(())
 }

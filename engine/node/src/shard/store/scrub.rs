@@ -57,13 +57,12 @@ impl Scrub {
         }
     }
 
-    /// Takes the result of a job. Damage ends a node that has peers, so that its next start heals. A single node goes on, because its
-    /// memory may have the last sound copy.
+    /// Takes the result of a job.
     pub(super) fn finish<D: Disk>(&mut self, turn: &mut Turn, files: &Files<D>, scrubbed: Scrubbed) {
         self.reading = None;
         let is_live = self.files.last().is_some_and(|name| {
             let manifest = files.folder().manifest(name.group);
-            manifest.is_some_and(|manifest| manifest.runs.iter().any(|run| run.name == *name))
+            manifest.is_some_and(|manifest| manifest.files().any(|run| run.name == *name))
         });
         if !is_live {
             files.delete_unused();
@@ -80,12 +79,6 @@ impl Scrub {
         if !(error.is_corrupt() || error.is_unreadable() || is_deleted) {
             return tracing::warn!(%error, "the scrub cannot read a sorted file");
         }
-        turn.metrics().files_damaged_total.add(1);
-        match turn.settings.data_dir.has_peers() {
-            true => files.loader.cache.lookups().found_damage(error),
-            false => {
-                tracing::error!(%error, "a sorted file is lost: copy the keys with `ringraft import --scan` while this node runs")
-            }
-        }
+        files.report_damage(turn, error);
     }
 }

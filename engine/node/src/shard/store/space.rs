@@ -1,8 +1,8 @@
 //! The free space of the disk, and the reserve that lets a full disk be emptied. It does no I/O.
 //!
 //! Deleted keys give room back only through a flush or a compaction, which need room themselves. So the disk
-//! counts as full while that room is still there: for all entries that are not flushed yet, and for a copy of
-//! the largest group.
+//! counts as full while that room is still there: for all entries that are not flushed yet, and for the
+//! files that a compaction of the largest group has in work.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const FULL_AFTER_FAILURE: Duration = Duration::from_secs(7);
 pub(super) struct Needs {
     /// The entries in all logs.
     pub(super) entries_bytes: u64,
-    /// The files and unflushed entries of this shard's largest group.
+    /// The room for a compaction of this shard's largest group, and its unflushed entries.
     pub(super) largest_group_bytes: u64,
     /// What the flushes of all shards have written so far beside the entries and files that they replace.
     pub(super) flushed_bytes: u64,

@@ -65,6 +65,8 @@ pub(crate) struct Spreading {
     is_settling: bool,
     /// The reason for fewer shards that the last reviews have found, and their number.
     excess: Option<(Excess, u32)>,
+    /// The reviews in a row that have found any reason but idleness.
+    light_reviews: u32,
     /// The reviews until further shards may serve again.
     resting_reviews: u32,
 }
@@ -137,6 +139,12 @@ impl Spreading {
         };
         let reviews =
             1 + self.excess.take().filter(|(last, _)| Some(*last) == found).map_or(0, |(_, count)| count);
+        self.light_reviews = if found.is_some_and(|found| found != Excess::Idle) {
+            self.light_reviews % LIGHT_REVIEWS + 1
+        } else {
+            0
+        };
+        let reviews = if self.light_reviews == LIGHT_REVIEWS { LIGHT_REVIEWS } else { reviews };
         match (found, reviews) {
             (None, _) if self.resting_reviews > 0 => {}
             (None, _) => self.grow(hosts, loads, connections),
@@ -144,6 +152,7 @@ impl Spreading {
                 self.helpers = None
             }
             (Some(Excess::NoCores), FEW_REVIEWS..) | (Some(Excess::LightLoad), LIGHT_REVIEWS..) => {
+                self.light_reviews = 0;
                 self.helpers = self.fewer(hosts).map(<[u16]>::to_vec);
                 self.resting_reviews = if found == Some(Excess::NoCores) { RESTING_REVIEWS } else { 0 };
             }

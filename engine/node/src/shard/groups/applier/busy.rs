@@ -11,6 +11,7 @@ use runtime::Disk;
 
 use super::Applier;
 use crate::shard::groups::Output;
+use crate::shard::groups::router::Cause;
 
 impl<D: Disk> Applier<'_, D> {
     /// Resumes each paused task. They share one slice of time, and take turns in being first.
@@ -53,10 +54,12 @@ impl<D: Disk> Applier<'_, D> {
         bytes
     }
 
-    /// Counts a flush as long work of the leaders whose committed entries wait for it.
+    /// Counts a flush as long work of the leaders whose committed entries or slowed writers wait for it.
     pub(crate) fn wait_for_flush(&mut self) {
         for (number, replica) in self.groups.replicas.iter_mut().enumerate() {
-            let waits = replica.leads() && replica.raft().applied_index() < replica.raft().committed();
+            let waits = replica.leads()
+                && (replica.raft().applied_index() < replica.raft().committed()
+                    || self.groups.hosted[replica.group()].router.cause() == Cause::Slowed);
             if waits
                 && !self.groups.worked.contains(&number)
                 && !runtime::mutant!("flush.counts_against_deadline")

@@ -135,9 +135,14 @@ impl<D: Disk> Applier<'_, D> {
         let is_fed = self.groups[number].holding().is_placed()
             && self.groups.follow_guests(self.turn, self.peers, number);
         let replica = &mut self.groups.replicas[number];
-        if let Some(events) =
-            replica.machine_mut().change(|machine| machine.take_events()).flatten().filter(|_| !is_fed)
-        {
+        if replica.has_new_cold_reads() {
+            self.groups.outputs.push_back(Output::NeedsBlocks(number));
+        }
+        let events = replica.machine_mut().change(|machine| {
+            machine.release_blocks();
+            machine.take_events()
+        });
+        if let Some(events) = events.flatten().filter(|_| !is_fed) {
             self.groups.outputs.push_back(Output::Events(replica.group(), events));
         }
         let router = &mut self.groups.hosted[replica.group()].router;

@@ -12,6 +12,8 @@ use crate::shard::groups::router::Cause;
 /// A leader takes no write while this many committed entries wait for its own store. Followers answer their clients from their own
 /// replicas, so nothing else slows those clients.
 pub(in crate::shard::groups) const UNAPPLIED_MAX: u64 = 65_536;
+/// While writers are slowed, a leader takes about this many bytes of them at a time, or less with small memtables.
+const SLOWED_BYTES_MAX: u64 = 256 << 10;
 
 impl<D: Disk> Intake<'_, D> {
     /// Leads requests as far as there is room, and returns how many.
@@ -38,6 +40,32 @@ impl<D: Disk> Intake<'_, D> {
             true => self.lead_past_locks(number, requests),
             false => self.lead_free(number, requests),
         }
+    }
+
+    /// The same while the store slows writers.
+    #[cold]
+    pub(super) fn lead_slowly(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let is_slowed = |(head, _): &&Offer<'_>| {
+            matches!(head.kind, Kind::Write | Kind::Decide) && head.group != GroupId(0)
+        };
+        let usual_bytes = (self.turn.settings.unsaved_bytes_max / 64).clamp(1, SLOWED_BYTES_MAX);
+        let bytes_max = self.turn.pacer.throttle.grant(self.turn.now, number, usual_bytes);
+        let (mut bytes, logged_bytes) = (0, self.log.entries_bytes());
+        let weight = |request: &Offer<'_>| raft::entry_bytes(request.1.encoded_bytes()) as u64;
+        let fits = |request: &&Offer<'_>| {
+            !is_slowed(request) || (bytes < bytes_max).then(|| bytes += weight(request)).is_some()
+        };
+        let allowed = requests.iter().take_while(fits).count();
+        let led = if allowed > 0 { self.lead(number, &requests[..allowed]) } else { 0 };
+        let ready_at = self.turn.pacer.throttle.charge(number, self.log.entries_bytes() - logged_bytes);
+        if led == allowed && allowed < requests.len() {
+            runtime::mark!("write.slowed");
+            self.groups.lacked_room = true;
+            self.groups.with_router(number).1.set_cause(Cause::Slowed);
+
+            self.turn.wake_by(ready_at);
+        }
+        led
     }
 
     /// Leads requests that meet no lock, as far as there is room, and returns how many.

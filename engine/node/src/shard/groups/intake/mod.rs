@@ -128,7 +128,10 @@ impl<D: Disk> Intake<'_, D> {
             return self.forward(group, target, requests);
         };
         let current = requests.iter().take_while(|(head, _)| replica.may_lead(head)).count();
-        let led = self.lead(number, &requests[..current]);
+        let led = match self.turn.pacer.throttle.is_on() {
+            false => self.lead(number, &requests[..current]),
+            true => self.lead_slowly(number, &requests[..current]),
+        };
         self.groups.led += led as u64;
         // Clients that follow redirections come to the leader, so they attract no group.
         if self.turn.settings.options.redirect != Redirect::Moved {
@@ -245,7 +248,8 @@ impl<D: Disk> Intake<'_, D> {
                 .for_each(|it| self.turn.answers.retry(it.offer(), Retry::NotLeader));
             let has_room = some.is_empty() || back > 0 || replica.as_deref().is_some_and(Replica::has_woken);
             router.put_back(some, rest);
-            if !has_room {
+            let has_reads = !has_room && router.cause() == Cause::Slowed && router.put_reads_first();
+            if !has_room && !has_reads {
                 return;
             }
         }

@@ -9,7 +9,8 @@ use runtime::{Buffer, Disk, pulse};
 use snapshot::{Lookups, Progress};
 
 use super::Replica;
-use super::reading::{PROBED_MAX, hand_over};
+use super::reading::hand_over;
+use super::reads::cold::PROBED_MAX;
 use super::skips::EntryFate;
 use super::states::{NextEntries, Readiness, TaskState};
 use super::task::{Ended, Proof};
@@ -174,6 +175,12 @@ impl Replica {
             {
                 return false;
             }
+            if self.reads.has_cold()
+                && !self.reads.may_pass_cold(entry.id.index, self.waiters.peek(entry.id), self.time.due_ms)
+            {
+                self.readiness.await_blocks();
+                return false;
+            }
             let fate = if self.skips.needs_checks() { self.skips.fate(entry.id) } else { EntryFate::Apply };
             if fate == EntryFate::Wait {
                 return false;
@@ -191,17 +198,7 @@ impl Replica {
                     return false;
                 }
             } else {
-                let to = self.take_waiter(entry.id, answers);
-                if fate == EntryFate::Skip {
-                    runtime::mark!("skip.over");
-                    tracing::warn!(group = %self.group, entry = %entry.id, "steps over an entry, as all replicas do");
-                    self.machine.change(|machine| machine.note_skip(entry.id, entry.command));
-                    answers.fail(to, Outcome::Refused);
-                } else if entry.kind == EntryKind::Membership {
-                    let config = Config::decode(entry.command);
-                    self.config = Rc::new(config.expect("the core took it, so it could be read"));
-                }
-                self.note_applied(entry.id, entry.command.len());
+                self.pass_entry(&entry, fate, answers);
             }
             applied = entry.id.index;
             if pulse::counted() >= measure_at {
@@ -212,6 +209,21 @@ impl Replica {
             }
         }
         true
+    }
+
+    /// Applies an entry that is no command, or steps over one.
+    fn pass_entry(&mut self, entry: &Entry<'_>, fate: EntryFate, answers: &mut Answers) {
+        let to = self.take_waiter(entry.id, answers);
+        if fate == EntryFate::Skip {
+            runtime::mark!("skip.over");
+            tracing::warn!(group = %self.group, entry = %entry.id, "steps over an entry, as all replicas do");
+            self.machine.change(|machine| machine.note_skip(entry.id, entry.command));
+            answers.fail(to, Outcome::Refused);
+        } else if entry.kind == EntryKind::Membership {
+            let config = Config::decode(entry.command);
+            self.config = Rc::new(config.expect("the core took it, so it could be read"));
+        }
+        self.note_applied(entry.id, entry.command.len());
     }
 
     /// Applies a command that stands in `bytes`, and answers its writer. False: it is not applied yet, or the

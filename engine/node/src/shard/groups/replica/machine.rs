@@ -2,12 +2,14 @@
 //!
 //! Panics are caught. If one leaves the state unknown, that group stops on this node, and all others go on.
 
+use raft::Index;
 use raft::{EntryId, GroupId};
 use runtime::Disk;
 use snapshot::{
     Flush, Loader, Maintenance, Manifest, OpenMode, Progress, RestoreError, SLICE_BYTES, Saved, Slot,
     SnapshotError, caught,
 };
+use snapshot::{Item, Store};
 
 use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
 use crate::members::Members;
@@ -117,6 +119,15 @@ impl Machine {
         self.inspect(|machine| machine.locks().map(call)).flatten()
     }
 
+    /// Looks at its store. `None`: it has none, or is out of reach.
+    pub(crate) fn with_store<R>(&self, look: impl FnOnce(&Store) -> R) -> Option<R> {
+        self.inspect(|machine| machine.store().map(look)).flatten()
+    }
+
+    pub(crate) fn has_store(&self) -> bool {
+        self.with_store(|_| ()).is_some()
+    }
+
     /// Gives the machine to a task.
     pub(crate) fn lend(&mut self) -> Machine {
         std::mem::replace(self, Machine::Lent(None))
@@ -199,10 +210,12 @@ impl Machine {
     }
 }
 
-/// The outcome of a flush.
+/// The outcome of a flush or a compaction.
 pub(crate) enum FlushEnd {
     /// It is the group's checkpoint. The files are for a machine that reads from them.
     Kept(Option<Saved>),
+    /// These files hold the same checkpoint.
+    Compacted(Saved),
     /// The next flush must have its changes.
     Failed,
     /// An older file is lost, so the next flush must have the whole state.
@@ -225,14 +238,25 @@ impl Machine {
                 return Ok(());
             }
         }
-        let entries = loader.read_entries(manifest, |item| {
-            let restored = self.change(|machine| machine.load_entry(item.key, item.value));
+        let has_ranges = self.has_store();
+        let mut take = |item: Item<'_>, file: Option<Index>| {
+            let is_hidden = file
+                .and_then(|file| self.with_store(|store| store.range_tombstones().hide(item.key, file)))
+                == Some(true);
+            let restored = self
+                .change(|machine| if is_hidden { Ok(()) } else { machine.load_entry(item.key, item.value) });
             self.refusal(restored)
-        });
-        entries.await?;
+        };
+        // A half-finished compaction has deleted the heads that say which keys of each file count.
+        match has_ranges {
+            true => loader.read_merged(manifest, |item, file| take(item, Some(file))).await?,
+            false => loader.read_entries(manifest, |item| take(item, None)).await?,
+        }
         let restored = self.change(|machine| machine.end_load());
-        self.refusal(restored)
-            .map_err(|reason| SnapshotError::Item { path: loader.folder.path(manifest.runs[0].name), reason })
+        self.refusal(restored).map_err(|reason| SnapshotError::Item {
+            path: loader.folder.path(manifest.runs[0][0].name),
+            reason,
+        })
     }
 
     /// Turns the machine's refusal of a state, or its panic, into an error text.
@@ -250,12 +274,16 @@ impl Machine {
         if let Machine::Lent(flush_end) = self {
             return *flush_end = Some(Box::new(end));
         }
-        self.change(|machine| {
-            machine.end_flush(matches!(end, FlushEnd::Kept(_)));
-            match end {
-                FlushEnd::Kept(Some(files)) => _ = machine.use_files(files),
-                FlushEnd::FilesLost => machine.forget_checkpoint(),
-                FlushEnd::Kept(None) | FlushEnd::Failed => {}
+        self.change(|machine| match end {
+            FlushEnd::Kept(files) => {
+                machine.end_flush(true);
+                files.into_iter().for_each(|files| _ = machine.use_files(files));
+            }
+            FlushEnd::Compacted(files) => machine.follow_compaction(files),
+            FlushEnd::Failed => machine.end_flush(false),
+            FlushEnd::FilesLost => {
+                machine.end_flush(false);
+                machine.forget_checkpoint();
             }
         });
     }
@@ -279,7 +307,11 @@ impl Machine {
 
     /// One slice of background work. `None`: the group has stopped.
     pub(crate) fn maintain(&mut self) -> Option<Progress> {
-        self.change(|machine| machine.maintain_slice(SLICE_BYTES))
+        self.change(|machine| {
+            let progress = machine.maintain_slice(SLICE_BYTES);
+            machine.release_blocks();
+            progress
+        })
     }
 }
 

@@ -1,23 +1,19 @@
 //! Answers the reads that the state of a replica covers, between its entries.
 
 use raft::EntryId;
-use smallvec::SmallVec;
 use snapshot::{Lookups, NotYet};
 
 use super::Replica;
+use super::reads::Query;
+use super::reads::cold::PROBED_MAX;
 use super::task::{Ended, Proof};
 use crate::app::{Ahead, Matter, Ran};
 use crate::base::health::Doing;
 use crate::request::{Outcome, ReplyTo};
 use crate::shard::answers::{Answers, WALK_BLOCKS};
 
-/// How many requests after a block miss are probed, so that the same job loads their blocks.
-pub(crate) const PROBED_MAX: usize = 64;
-
 /// A longer answer of a task is moved instead of copied, and its memory is not kept.
 const REPLY_BYTES_KEPT_MAX: usize = 16 << 10;
-
-type Query = SmallVec<[u8; 64]>;
 
 /// The result of a task, for the first read that has its query.
 type Ready = Option<(Query, Option<Ran>)>;
@@ -35,25 +31,63 @@ impl Replica {
     }
 
     fn serve_from(&mut self, mut ready: Ready, proof: Proof, answers: &mut Answers) -> bool {
-        loop {
+        let is_done = loop {
             let mut long = None;
-            if self.serve_short(ready, &mut long, proof, answers) {
-                return true;
+            if self.serve_short(ready.take(), &mut long, proof, answers) {
+                break true;
             }
-            let Some(query) = long else { break };
-            match self.start_query(query, proof, answers.lookups()) {
-                Some(Ended::Answered { query, answer: Ok(answer), .. }) => ready = Some((query, answer)),
-                Some(_) => {
-                    self.readiness.await_blocks();
-                    break;
+            let is_long = long.is_some();
+            match long.map(|query| self.start_query(query, proof, answers.lookups())) {
+                Some(Some(Ended::Answered { query, answer: Ok(answer), .. })) => {
+                    ready = Some((query, answer));
+                    continue;
                 }
-                None => return false,
+                Some(Some(_)) => self.readiness.await_blocks(),
+                Some(None) => return false,
+                None if self.reads.is_behind_cold() => self.readiness.await_blocks(),
+                None => {}
             }
-        }
-        if self.needs_blocks() {
+            if !self.set_read_aside(proof, is_long) {
+                break false;
+            }
+        };
+        if self.needs_blocks() || self.reads.has_cold() {
             self.probe_reads(answers.lookups());
         }
-        false
+        is_done && !self.is_busy()
+    }
+
+    /// Lets the other requests go on without a read that waits for blocks. False: none waits, or they must wait too.
+    fn set_read_aside(&mut self, proof: Proof, is_long: bool) -> bool {
+        let is_aside = self.needs_blocks()
+            && !matches!(proof, Proof::Before(_))
+            && self.reads.set_aside(matches!(proof, Proof::NextCommits), is_long);
+        if is_aside {
+            self.blocks_are_loaded();
+            self.attempts = Default::default();
+        }
+        is_aside
+    }
+
+    /// Whether it has cold reads whose blocks no round loads yet.
+    #[inline]
+    pub(crate) fn has_new_cold_reads(&self) -> bool {
+        self.reads.has_cold() && self.reads.lacks_round()
+    }
+
+    /// Notes the round that loads the blocks which it has missed so far.
+    pub(crate) fn await_round(&mut self, round: u64) {
+        self.reads.await_round(round);
+    }
+
+    /// Ends a round. False: nothing has changed for it, and another of its rounds is under way.
+    pub(crate) fn end_round(&mut self, round: u64) -> bool {
+        // The answer of a paused query counts only if its read is still the first.
+        if self.is_busy() {
+            self.reads.forget_round(round);
+            return true;
+        }
+        self.reads.end_round(round) || !self.reads.has_cold()
     }
 
     /// Answers the read whose task was paused, if it still waits.
@@ -69,6 +103,7 @@ impl Replica {
             Ok(answer) => _ = self.serve_short(Some((query, answer)), &mut None, proof, answers),
             Err(NotYet) => self.readiness.await_blocks(),
         }
+        self.set_read_aside(proof, true);
     }
 
     /// Answers reads up to the first that needs a task, whose query goes into `long`. True: none is left.
@@ -134,7 +169,17 @@ impl Replica {
     fn probe_reads(&mut self, lookups: &Lookups) {
         runtime::mark!("read.cold");
         forget(&mut self.reply);
-        let queries: Vec<Query> = self.reads.waiting().skip(1).take(PROBED_MAX).map(Query::from).collect();
+        let mut queries = self.reads.take_unprobed();
+        queries.extend(
+            self.reads
+                .waiting()
+                .skip(1)
+                .take(if self.needs_blocks() { PROBED_MAX } else { 0 })
+                .map(Query::from),
+        );
+        if queries.is_empty() {
+            return;
+        }
         self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
             for query in queries {
                 lookups.look_ahead(WALK_BLOCKS, || worker.machine.query(&query, true, &mut worker.reply));

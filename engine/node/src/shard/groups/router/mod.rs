@@ -1,7 +1,7 @@
 //! The router of a group: it takes this node's requests to the leader, and outlives the node's replica. Without a leader it holds
 //! them until one is known or their deadline passes.
 //!
-//! One connection's requests for one group take effect in the order sent. So nothing overtakes a held request, and the target
+//! One connection's requests for one group take effect in the order sent. So nothing of it overtakes a held request, and the target
 //! changes only after every request to the old one has its outcome.
 
 mod as_guest;
@@ -44,6 +44,8 @@ const BACKOFF: Duration = Duration::from_millis(20);
 pub(crate) struct Router {
     held: VecDeque<Request>,
     held_bytes: usize,
+    /// An independent read has been held since those were last put first.
+    has_new_reads: bool,
     cause: Cause,
     forwarded: Forwarded,
     gate: Gate,
@@ -65,6 +67,8 @@ pub(crate) enum Cause {
     #[default]
     NoLeader,
     NoRoom,
+    /// The store slows writers.
+    Slowed,
 }
 
 /// Whether the end of this node's own leadership keeps requests waiting.
@@ -213,6 +217,7 @@ impl Router {
 
     /// Holds a request until a leader takes it.
     pub(crate) fn hold(&mut self, request: Request) {
+        self.has_new_reads |= request.head.reply_to.is_independent();
         self.held_bytes += request.bytes.len();
         self.held.push_back(request);
     }
@@ -225,9 +230,26 @@ impl Router {
     /// Holds requests that are older than all held ones, in their order.
     pub(crate) fn hold_in_front(&mut self, requests: Vec<Request>) {
         for request in requests.into_iter().rev() {
+            self.has_new_reads |= request.head.reply_to.is_independent();
             self.held_bytes += request.bytes.len();
             self.held.push_front(request);
         }
+    }
+
+    /// Lets independent reads overtake the held requests of other connections, and returns whether any do.
+    pub(crate) fn put_reads_first(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_new_reads) || runtime::mutant!("read.waits_for_slowed_writes") {
+            return false;
+        }
+        // A write may still be held when its client has been told of a timeout.
+        let mut writers = std::collections::BTreeSet::new();
+        let (reads, others): (VecDeque<_>, _) = self.held.drain(..).partition(|Request { head, .. }| {
+            writers.extend((!head.reply_to.is_independent()).then(|| head.reply_to.connection_name()));
+            head.reply_to.is_independent() && !writers.contains(&head.reply_to.connection_name())
+        });
+        let has_reads = !reads.is_empty();
+        self.held.extend(reads.into_iter().chain(others));
+        has_reads
     }
 
     /// Takes out all held requests, in order.

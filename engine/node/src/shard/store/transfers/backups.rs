@@ -43,7 +43,7 @@ struct Held<D: Disk> {
 struct HeldFile<D: Disk> {
     reference: FileReference,
     _guard: Guard,
-    /// It is opened by the first read.
+    /// Only the file of the last read is open.
     file: Option<D::File>,
 }
 
@@ -190,7 +190,7 @@ impl<D: Disk> Backups<D> {
             let guard = all.folder().hold(run.name, Use::BackingUp)?;
             Ok(HeldFile { reference: *run, _guard: guard, file: None })
         };
-        let files = manifest.runs.iter().map(hold).collect::<Result<Vec<_>, Refused>>();
+        let files = manifest.files().map(hold).collect::<Result<Vec<_>, Refused>>();
         let files = files.map_err(|refused| FilesAnswer::Later(format!("{refused}")))?;
         self.held.push(Held { client, group, is_read: files.is_empty(), files, used: turn.now });
         request.answer(turn, FilesAnswer::Listed(&manifest));
@@ -274,6 +274,7 @@ impl<D: Disk> Backups<D> {
         self.running -= 1;
         if let Some(held) = self.held.iter_mut().find(|held| held.client == read.request.asker()) {
             held.used = now;
+            held.files.iter_mut().for_each(|held| held.file = None);
             let is_end = |last: &HeldFile<D>| {
                 last.reference.name == read.name
                     && read.offset + u64::from(read.bytes) >= last.reference.bytes

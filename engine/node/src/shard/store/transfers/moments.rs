@@ -29,8 +29,7 @@ impl Moments {
                     files.folder().manifest(*group).filter(|manifest| manifest.id.index >= index)
             {
                 let guards = manifest
-                    .runs
-                    .iter()
+                    .files()
                     .filter_map(|run| files.folder().hold(run.name, Use::BackingUp).ok())
                     .collect();
                 *pinned = Pinned::Kept(manifest, guards);

@@ -18,7 +18,8 @@ async fn sender() -> Sender<File> {
     let (disk, dir) = (SimDisk::new(), Path::new("/snapshots"));
     let (group, id) = (GroupId(1), EntryId::new(Term(1), Index(7)));
     let (folder, _) = Folder::open(disk.clone(), dir, &[], Limits::default()).await.unwrap();
-    let spec = BuildSpec { store: [1; 16], shard: 0, membership: Vec::new() };
+    let spec =
+        BuildSpec { store: [1; 16], shard: 0, membership: Vec::new(), encoding: snapshot::Encoding::Raw };
     let mut builder = Builder::create(folder.begin_build(group, id).unwrap(), spec).await.unwrap();
     for number in 0..64u8 {
         if builder.push(&[number], &vec![number; 100_000]).unwrap() == Room::Flush {
@@ -26,7 +27,13 @@ async fn sender() -> Sender<File> {
         }
     }
     let reference = builder.finish().await.unwrap().reference;
-    folder.publish(&Manifest { group, id, membership: Vec::new(), runs: vec![reference], dead_bytes: 0 });
+    folder.publish(&Manifest {
+        group,
+        id,
+        membership: Vec::new(),
+        runs: vec![vec![reference]],
+        dead_bytes: 0,
+    });
     let guard = folder.hold(reference.name, Use::Sending).unwrap();
     let offer = Offer { transfer: TRANSFER, chunk_bytes: CHUNK_BYTES, meta: Vec::new() };
     Sender::open((&disk, &snapshot::Pager::Simulated), &folder.path(reference.name), guard, &reference, offer)

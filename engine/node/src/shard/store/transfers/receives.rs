@@ -2,10 +2,12 @@
 //! turn installs it, and the sender gets its answer once the log's record is durable.
 
 use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft::{Config, EntryId, GroupId, NodeId, Time};
 use runtime::Disk;
+use snapshot::Loader;
 use snapshot::transfer::{
     Begin, CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver,
 };
@@ -116,7 +118,7 @@ impl<D: Disk> Receive<D> {
 
     fn status(&self, from: Option<NodeId>) -> TransferStatus {
         let of = |runs: &mut dyn Iterator<Item = &FileReference>| runs.map(|run| run.bytes).sum::<u64>();
-        let bytes = of(&mut self.manifest.runs.iter());
+        let bytes = of(&mut self.manifest.files());
         let complete_bytes = of(&mut self.files.iter().map(|file| &file.reference));
         let bytes_done = match self.stage {
             Stage::Receiving(_) | Stage::Between => (complete_bytes + self.file_bytes_done).min(bytes),
@@ -163,7 +165,7 @@ impl<D: Disk> Receives<D> {
             match message {
                 Message::Begin(begin) => {
                     let transfer = begin.transfer;
-                    if let Err(reason) = self.begin_receive(cx, sender, begin) {
+                    if let Err(reason) = self.begin_receive(cx, sender, begin, Vec::new()) {
                         self.senders.refuse(cx.turn.now, sender, transfer, reason);
                     }
                 }
@@ -182,8 +184,14 @@ impl<D: Disk> Receives<D> {
         }
     }
 
-    /// Takes a sender's offer of a file.
-    fn begin_receive(&mut self, cx: &mut Context<'_, D>, sender: u64, begin: Begin) -> Result<(), String> {
+    /// Takes a sender's offer of a file. The files that have `arrived` are of a snapshot that it replaces.
+    fn begin_receive(
+        &mut self,
+        cx: &mut Context<'_, D>,
+        sender: u64,
+        begin: Begin,
+        arrived: Vec<File>,
+    ) -> Result<(), String> {
         let (group, transfer) = (begin.name.group, begin.transfer);
         let replica = cx.groups.number_of(group).ok_or("this shard has no such group")?;
         let manifest = manifest_of(&begin)?;
@@ -200,7 +208,8 @@ impl<D: Disk> Receives<D> {
             return Ok(());
         }
         // A snapshot that cannot fit would take the disk's reserve anew with each try.
-        let bytes = manifest.runs.iter().fold(0, |sum: u64, run| sum.saturating_add(run.bytes));
+        let files = known_files(&cx.files().loader, &manifest, arrived);
+        let bytes = manifest.bytes() - files.iter().map(|file| file.reference.bytes).sum::<u64>();
         let free_bytes = cx.checkpoints.space.free_bytes;
         if bytes > free_bytes {
             return Err(format!("it has {bytes} bytes, and the receiver's disk has {free_bytes} free"));
@@ -212,8 +221,8 @@ impl<D: Disk> Receives<D> {
             attempt: self.numbers.next(),
             sender: None,
             connected: cx.turn.now,
-            manifest,
-            files: Vec::new(),
+            manifest: manifest.clone(),
+            files,
             begin: begin.clone(),
             stage: Stage::Between,
             inbox: VecDeque::new(),
@@ -222,7 +231,7 @@ impl<D: Disk> Receives<D> {
         };
         self.receives.push(receive);
         let at = self.receives.len() - 1;
-        if let Err(busy) = self.begin_file(cx, at, sender, begin) {
+        if let Err(busy) = self.resume_or_replace(cx, at, sender, begin, manifest) {
             self.receives.pop();
             return Err(busy);
         }
@@ -238,7 +247,7 @@ impl<D: Disk> Receives<D> {
             let Some((sender, begin)) = self.senders.take_waiting(cx.turn, has_slot) else { return };
             let transfer = begin.transfer;
             let refused = match has_slot {
-                true => self.begin_receive(cx, sender, begin).err(),
+                true => self.begin_receive(cx, sender, begin, Vec::new()).err(),
                 false => Some("as many snapshots as may come at a time are on their way here".to_owned()),
             };
             refused.into_iter().for_each(|reason| self.senders.refuse(cx.turn.now, sender, transfer, reason));
@@ -300,8 +309,9 @@ impl<D: Disk> Receives<D> {
             if has_other_sender && manifest.id.index < receive.id.index {
                 return Err("a newer one is on its way".to_owned());
             }
+            let arrived = std::mem::take(&mut receive.files);
             self.drop_receive(cx, at, "another one took its place");
-            return self.begin_receive(cx, sender, begin);
+            return self.begin_receive(cx, sender, begin, arrived);
         }
         let transfer = begin.transfer;
         let is_complete = receive.files.iter().any(|file| content(&file.reference) == content_of(&begin));
@@ -314,8 +324,9 @@ impl<D: Disk> Receives<D> {
             }
             Stage::Between => self.begin_file(cx, at, sender, begin),
             Stage::Receiving(_) if !is_same_file => {
+                let arrived = std::mem::take(&mut receive.files);
                 self.drop_receive(cx, at, "its files come in another order");
-                self.begin_receive(cx, sender, begin)
+                self.begin_receive(cx, sender, begin, arrived)
             }
             stage => {
                 receive.begin = begin;
@@ -426,7 +437,7 @@ impl<D: Disk> Receives<D> {
         let receive = &mut self.receives[at];
         receive.stage = Stage::Loading;
         let (group, attempt, manifest) = (receive.group, receive.attempt, receive.manifest.clone());
-        let is_last = receive.files.len() + 1 == manifest.runs.len();
+        let is_last = receive.files.len() + 1 == manifest.files().count();
         let mut files = if is_last { std::mem::take(&mut receive.files) } else { Vec::new() };
         let mut machine = cx.groups.new_machine(group);
         let loader = cx.files().loader.clone();
@@ -548,13 +559,35 @@ fn content(run: &FileReference) -> (EntryId, u64, u32) {
 }
 
 /// The manifest with the files' local names.
-fn local_manifest(manifest: Manifest, files: &[File]) -> Result<Manifest, String> {
-    let here = |run: &FileReference| {
-        let file = files.iter().find(|file| content(&file.reference) == content(run));
-        file.map(|file| file.reference).ok_or_else(|| format!("{} is not here", run.name.file_name()))
+fn local_manifest(mut manifest: Manifest, files: &[File]) -> Result<Manifest, String> {
+    let names = BTreeMap::from_iter(files.iter().map(|file| (content(&file.reference), file.reference.name)));
+    for file in manifest.runs.iter_mut().flatten() {
+        file.name =
+            *names.get(&content(file)).ok_or_else(|| format!("{} is not here", file.name.file_name()))?;
+    }
+    Ok(manifest)
+}
+
+/// The files of a snapshot that need not be sent, because they have `arrived` or are in the replica's checkpoint. The newest is never
+/// among them: its arrival starts the install.
+fn known_files<D: Disk>(loader: &Loader<D>, manifest: &Manifest, arrived: Vec<File>) -> Vec<File> {
+    let folder = &loader.folder;
+    let mut wanted = BTreeSet::from_iter(contents(manifest).skip(1));
+    let hold = |reference: FileReference| {
+        Some(File { reference, guard: folder.hold(reference.name, Use::Installing).ok()? })
     };
-    let runs = manifest.runs.iter().map(here).collect::<Result<_, _>>()?;
-    Ok(Manifest { runs, ..manifest })
+    // A file that is not open would be verified again, and its rot would fail each attempt.
+    let own = folder
+        .manifest(manifest.group)
+        .filter(|own| loader.opened(own).is_some())
+        .into_iter()
+        .flat_map(|own| own.runs.concat())
+        .filter_map(hold);
+    let known = Vec::from_iter(
+        arrived.into_iter().chain(own).filter(|file| wanted.remove(&content(&file.reference))),
+    );
+    runtime::mark!("install.keeps_files", !known.is_empty());
+    known
 }
 
 /// The same as [`content`], for an offered file.
@@ -563,7 +596,7 @@ fn content_of(begin: &Begin) -> (EntryId, u64, u32) {
 }
 
 fn contents(manifest: &Manifest) -> impl Iterator<Item = (EntryId, u64, u32)> {
-    manifest.runs.iter().map(content)
+    manifest.files().map(content)
 }
 
 /// Decodes and checks the manifest that comes with an offered file.
@@ -571,7 +604,7 @@ fn manifest_of(begin: &Begin) -> Result<Manifest, String> {
     let manifest = Manifest::decode(&begin.meta).map_err(|error| error.to_string())?;
     check_files(&manifest)?;
     let is_in_it = |run: &FileReference| run.name == begin.name && content(run) == content_of(begin);
-    if manifest.group != begin.name.group || !manifest.runs.iter().any(is_in_it) {
+    if manifest.group != begin.name.group || !manifest.files().any(is_in_it) {
         return Err("the manifest is about another snapshot".to_owned());
     }
     Ok(manifest)

@@ -69,7 +69,7 @@ struct Read<F> {
 
 impl<D: Disk> Outgoing<D> {
     fn status(&self) -> TransferStatus {
-        let bytes = self.manifest.runs.iter().map(|run| run.bytes).sum();
+        let bytes = self.manifest.bytes();
         let (group, direction, bytes_done) =
             (self.manifest.group, Direction::To(self.to), self.complete_bytes + self.file.1);
         TransferStatus { group, id: self.id, direction, bytes_done, bytes }
@@ -175,7 +175,7 @@ impl<D: Disk> Sends<D> {
             Err(error) => return tracing::warn!(%group, %error, "cannot send a snapshot"),
         };
         let number = self.numbers.next();
-        let bytes: u64 = manifest.runs.iter().map(|run| run.bytes).sum();
+        let bytes: u64 = manifest.bytes();
         tracing::info!(%group, %to, id = %manifest.id, bytes, files = left.len(), "sending a snapshot");
         let id = manifest.id;
         self.outgoing.push(Outgoing {
@@ -395,8 +395,8 @@ fn hold_files<D: Disk>(
     folder: &Folder<D>,
     manifest: &Manifest,
 ) -> Result<(Guard, VecDeque<(FileReference, Guard)>), Refused> {
-    let newest = manifest.runs.first().expect("a snapshot has a file").name;
+    let newest = manifest.files().next().expect("a snapshot has a file").name;
     let admission = folder.hold(newest, Use::Sending)?;
     let hold = |run: &FileReference| Ok((*run, folder.hold(run.name, Use::SendingBeside)?));
-    Ok((admission, manifest.runs.iter().rev().map(hold).collect::<Result<_, Refused>>()?))
+    Ok((admission, manifest.files().rev().map(hold).collect::<Result<_, Refused>>()?))
 }

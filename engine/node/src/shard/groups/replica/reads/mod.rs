@@ -10,13 +10,17 @@
 //!   read ran, and is taken back if the lease has ended by then.
 //!
 //! An [independent](crate::request::Class) read may pass the plain writes that were not committed at its arrival, and
-//! the reads that wait for those. No read passes an independent one, which keeps each connection's order.
+//! the reads that wait for those. No read of its connection passes it, and others only while it is `cold`.
 
+pub(super) mod cold;
+
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
 use raft::{EntryId, Index, ReadId, Time};
 
 use crate::app::PREFETCHED_MAX;
+use crate::request::lane::ConnectionName;
 use crate::request::{Kind, ReplyTo, Request, RequestHead};
 
 /// The bytes of answered reads that a queue keeps. A decided read holds its whole reply, whose memory must not stay.
@@ -37,6 +41,25 @@ pub(crate) struct ReadQueue {
     answered: Vec<Time>,
     /// Reads up to this one are confirmed by a round.
     confirmed: Option<ReadId>,
+    /// The reads that wait for blocks, by connection.
+    cold: BTreeMap<ConnectionName, ColdReads>,
+    /// The queries of cold reads that have not asked for their blocks yet.
+    unprobed: Vec<Query>,
+    /// The number of the read whose answer was postponed last.
+    postponed: u64,
+}
+
+/// An encoded query.
+pub(super) type Query = smallvec::SmallVec<[u8; 64]>;
+
+/// A read that has missed blocks, and the later reads of its connection.
+#[derive(Default)]
+struct ColdReads {
+    /// The round that loads the blocks, once that has begun.
+    round: Option<u64>,
+    /// Some of them may read several keys.
+    has_several_keys: bool,
+    reads: Vec<(WaitingRead, Query)>,
 }
 
 /// Reads that are answered in their order of arrival.
@@ -72,6 +95,8 @@ struct WaitingRead {
     head: RequestHead,
     number: u64,
     confirmation: Confirmation,
+    /// How often it has been cold.
+    misses: u8,
     position: Position,
     start: usize,
     end: usize,
@@ -160,6 +185,7 @@ impl ReadQueue {
             head,
             number,
             confirmation,
+            misses: 0,
             position,
             start,
             end: line.bytes.len(),
@@ -218,7 +244,17 @@ impl ReadQueue {
                     line.prefetched = PREFETCHED_MAX.min(line.reads.len());
                     prefetch(&mut line.queries().take(line.prefetched));
                 }
-                let Some(place) = answer(read.head.reply_to, query) else { return false };
+                let is_behind_cold = !self.cold.is_empty()
+                    && self
+                        .cold
+                        .get(&read.head.reply_to.connection_name())
+                        .is_some_and(|cold| cold.reads[0].0.number < read.number)
+                    && !runtime::mutant!("read.passes_own_cold_read");
+                let Some(place) = (if is_behind_cold { None } else { answer(read.head.reply_to, query) })
+                else {
+                    self.postponed = read.number;
+                    return false;
+                };
                 let read = line.pop_front();
                 self.answered.push(read.head.deadline);
                 // An answer behind a tentative one is taken back with it, or it could show the older state.
@@ -274,6 +310,7 @@ impl ReadQueue {
 
     /// Takes out all waiting reads, in their order of arrival.
     pub(crate) fn take_all(&mut self) -> Vec<Unserved> {
+        self.wake(|_| true);
         let mut all = Vec::new();
         for Line { reads, bytes, .. } in [&mut self.independent, &mut self.ordered].map(std::mem::take) {
             all.extend(reads.into_iter().map(
@@ -296,6 +333,7 @@ impl ReadQueue {
 
     /// Removes the oldest reads as far as their deadlines have passed, and passes each to `expired`.
     pub(crate) fn expire(&mut self, now: Time, mut expired: impl FnMut(ReplyTo)) {
+        self.wake(|cold| cold.reads[0].0.head.deadline <= now);
         for line in [&mut self.independent, &mut self.ordered] {
             while line.reads.front().is_some_and(|read| read.head.deadline <= now) {
                 expired(line.pop_front().head.reply_to);
@@ -305,7 +343,7 @@ impl ReadQueue {
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.independent.reads.is_empty() && self.ordered.reads.is_empty()
+        self.independent.reads.is_empty() && self.ordered.reads.is_empty() && self.cold.is_empty()
     }
 }
 

@@ -1,9 +1,9 @@
-//! Why a flush fails.
+//! Why a flush or a compaction fails.
 
 use crate::error::SnapshotError;
 use crate::file::builder::ItemError;
 
-/// Why a flush came to nothing. The log keeps what it would have let go.
+/// Why no new file was written. The checkpoint before stays in force.
 #[derive(Debug, thiserror::Error)]
 pub enum FlushError {
     /// The disk refused the new file.
@@ -24,6 +24,9 @@ pub enum FlushError {
     /// A value's parts do not add up.
     #[error("the state machine's image breaks its contract: a value is not as long as it was said to be")]
     ValueBytes,
+    /// The compaction is no longer wanted.
+    #[error("its files were replaced")]
+    Cancelled,
     /// The image panicked.
     #[error("the state machine's image panicked: {0}")]
     Panicked(String),
@@ -42,7 +45,7 @@ impl FlushError {
     }
 
     /// An error of an older file. One that may pass, such as a lack of descriptors, does not cost the file.
-    pub(super) fn of_older(error: SnapshotError) -> FlushError {
+    pub(crate) fn of_older(error: SnapshotError) -> FlushError {
         let is_gone = matches!(&error, SnapshotError::Io { action: "open", source, .. } if source.kind() == std::io::ErrorKind::NotFound);
         if is_gone || error.is_corrupt() || error.is_unreadable() {
             FlushError::Below(error)

@@ -2,9 +2,13 @@
 //!
 //! 1. [`begin_flush`](Checkpoints::begin_flush): the memtable becomes immutable at an applied and durable
 //!    entry.
-//! 2. A job writes it to a sorted file, perhaps with a compaction, and syncs file and folder.
+//! 2. A job writes it to a sorted file, perhaps merged with small runs, and syncs file and folder.
 //! 3. [`record_built`](Checkpoints::record_built): the manifest goes into the log's batch.
 //! 4. [`publish_durable`](Checkpoints::publish_durable): the log is cut, and replaced files are deleted.
+//!
+//! The progress of a compaction takes the last two steps.
+
+mod compacting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
@@ -16,11 +20,13 @@ use std::time::Duration;
 use raft::{EntryId, GroupId, Index, Time};
 use raftlog::{BatchSeq, DiskSpace, Log};
 use runtime::Disk;
-use snapshot::{BuildSpec, FlushError, Flushed, Guard, Maintenance, Manifest, Merges, Rest, Saved};
+use snapshot::{FlushError, Flushed, Guard, Maintenance, Manifest, Merges, Rest, Saved};
 
 use super::blocks::Blocks;
-use super::compactions::{self, GroupFiles};
+use super::compactor::{Compactor, CompactorJob};
+use super::files::build_spec;
 use super::files::{Files, count_milestone};
+use super::group_files::{self, GroupFiles};
 use super::maintenance::MaintenanceQueue;
 use super::mutants;
 use super::plan::{CheckpointPlan, LogFacts, REVIEWS_PER_ROUND, due_by_work};
@@ -40,9 +46,6 @@ use crate::shard::turn::Turn;
 const PINNING_MAX: usize = 16;
 /// Requests wait no longer than this for one flush, whose disk may hang.
 const FLUSH_AWAITED_MAX: Duration = Duration::from_secs(60);
-
-/// A group in a slot move merges no files while the disk has room for this multiple of them.
-const SPARING_ROOM_TIMES: u64 = 4;
 
 /// How long one step of a moment holds flushes back.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -73,10 +76,18 @@ struct Built {
 struct Recorded {
     batch: BatchSeq,
     built: Built,
-    /// It is a peer's snapshot: the core knows it already, and the peer waits for it to be durable.
-    is_installed: bool,
+    source: Source,
     /// A peer's newer snapshot has replaced the state machine that was flushed.
     is_replaced: bool,
+}
+
+/// What has made a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Flush,
+    Compaction,
+    /// The core knows it already, and the peer waits for it to be durable.
+    Peer,
 }
 
 /// The checkpoints of all groups of a shard.
@@ -86,6 +97,9 @@ pub(super) struct Checkpoints<D: Disk> {
     plan: CheckpointPlan,
     /// By replica, once the groups have started.
     group_files: Vec<GroupFiles>,
+    file_bytes_min: u64,
+    /// The memory for the block caches of all shards.
+    caches_bytes: u64,
     pub(super) space: Space,
     /// When groups with a full follower get their next checkpoint.
     relieve_at: Time,
@@ -101,8 +115,8 @@ pub(super) struct Checkpoints<D: Disk> {
     frozen: VecDeque<Pin<Box<dyn Future<Output = FlushDone>>>>,
     /// No planned flush begins before this time, unless room is short.
     paused_until: Time,
-    /// When the last flush began.
-    flush_began: Time,
+    /// When the last flush began, or a compaction was last seen to advance.
+    advanced_at: Time,
     built: Vec<Built>,
     /// The replicas whose checkpoint a backup or an operator waits for, and since when that has waited for followers.
     awaited: BTreeMap<usize, Option<Time>>,
@@ -116,6 +130,12 @@ pub(super) struct Checkpoints<D: Disk> {
     /// The replica whose compaction found a file lost, until its next flush succeeds.
     lost_files: Option<usize>,
     maintenance: MaintenanceQueue,
+    compactor: Compactor<D>,
+    /// The replicas whose compactions have found a file lost.
+    damaged: BTreeSet<usize>,
+    /// What the compactions had read at the last review.
+    compacted_bytes: u64,
+    collect_at: Time,
 }
 
 fn log_facts<D: Disk>(log: &Log<D>) -> LogFacts {
@@ -131,9 +151,16 @@ impl<D: Disk> Checkpoints<D> {
         log: &Log<D>,
         files: Files<D>,
         jobs: Spawner<FlushDone>,
+        compactions: Spawner<CompactorJob>,
     ) -> Checkpoints<D> {
         let (after_bytes, cap_bytes) = (settings.snapshot_after_bytes, settings.log_bytes_max);
         Checkpoints {
+            file_bytes_min: settings.file_bytes_min(),
+            caches_bytes: files
+                .loader
+                .cache
+                .bytes_max()
+                .saturating_mul(settings.directory.placement.shards.into()),
             files,
             jobs,
             plan: CheckpointPlan::new(after_bytes, settings.unsaved_bytes_max, cap_bytes, log_facts(log)),
@@ -146,7 +173,7 @@ impl<D: Disk> Checkpoints<D> {
             flushing: VecDeque::new(),
             frozen: VecDeque::new(),
             paused_until: Time(0),
-            flush_began: Time(0),
+            advanced_at: Time(0),
             built: Vec::new(),
             awaited: BTreeMap::new(),
             recorded: VecDeque::new(),
@@ -155,6 +182,10 @@ impl<D: Disk> Checkpoints<D> {
             healing: BTreeSet::new(),
             lost_files: None,
             maintenance: MaintenanceQueue::default(),
+            compactor: Compactor::new(compactions),
+            damaged: BTreeSet::new(),
+            compacted_bytes: 0,
+            collect_at: Time(0),
         }
     }
 
@@ -171,7 +202,7 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     pub(super) fn is_making_room(&self, now: Time) -> bool {
-        self.are_memtables_full() && self.is_any_under_way() && now < self.flush_began + FLUSH_AWAITED_MAX
+        self.plan.pressure() > 0 && self.is_any_under_way() && now < self.advanced_at + FLUSH_AWAITED_MAX
     }
 
     pub(super) fn lag(&self, log: &Log<D>) -> Lag {
@@ -186,15 +217,18 @@ impl<D: Disk> Checkpoints<D> {
     pub(super) fn is_under_way(&self, replica: usize) -> bool {
         self.flushing.contains(&replica)
             || self.built.iter().any(|built| built.replica == replica)
-            || self.recorded.iter().any(|recorded| recorded.built.replica == replica)
+            || self
+                .recorded
+                .iter()
+                .any(|recorded| recorded.built.replica == replica && recorded.source != Source::Compaction)
     }
 
     /// The number of applied entries that a new checkpoint would cover. Zero while one is under way, or if
-    /// the replica has stopped. What maintenance has written counts as one entry, once the memtables are full.
+    /// the replica has stopped. What maintenance has written counts as one entry, once the memtables slow writers.
     fn unflushed(&self, groups: &Groups, replica: usize) -> u64 {
         let raft = groups[replica].raft();
         let entries = raft.applied_index().0.saturating_sub(raft.compacted().index.0);
-        let takes_room = self.plan.are_memtables_full() && groups[replica].unflushed().bytes() > 0;
+        let takes_room = self.plan.pressure() > 0 && groups[replica].unflushed().bytes() > 0;
         if self.is_under_way(replica) || groups[replica].has_stopped() {
             0
         } else {
@@ -212,13 +246,15 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Whether so much was written or applied that the review cannot wait for the next heartbeat.
     pub(super) fn is_review_due(&self, settings: &ShardSettings, log: &Log<D>) -> bool {
-        self.applied_bytes >= settings.unsaved_bytes_max / REVIEWS_PER_ROUND
+        self.applied_bytes >= settings.unsaved_bytes_max / (4 * REVIEWS_PER_ROUND)
             || log.written_bytes() >= self.review_at_bytes
     }
 
     /// Plans the checkpoints that are due, and tells the pacer the clients' share.
     pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
+        self.share_memory(turn, groups);
         self.measure_memtables(groups);
+        self.review_debt(turn, groups, log.is_disk_full());
         let facts = log_facts(log);
         self.review_at_bytes = facts.written_bytes + turn.settings.snapshot_after_bytes / REVIEWS_PER_ROUND;
         turn.pacer.set_shares(self.plan.lag(facts).shares());
@@ -256,47 +292,11 @@ impl<D: Disk> Checkpoints<D> {
     fn files_of(&mut self, groups: &Groups, replica: usize) -> &mut GroupFiles {
         for number in self.group_files.len()..=replica {
             let manifest = self.files.folder().manifest(groups[number].group());
-            let files = manifest.map(|manifest| GroupFiles::of(&manifest, manifest.dead_bytes));
+            let files =
+                manifest.map(|manifest| GroupFiles::of(&manifest, manifest.dead_bytes, self.file_bytes_min));
             self.group_files.push(files.unwrap_or_default());
         }
         &mut self.group_files[replica]
-    }
-
-    /// Whether a replica leaves its files as they are, because its group gives or takes slots and the disk has room. The taking group
-    /// would write each key several times, and the giving group would copy keys that are about to leave.
-    fn spares_merges(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
-        let (files, group) = (*self.files_of(groups, replica), groups[replica].group());
-        groups.table().order.as_ref().is_some_and(|order| [order.from, order.to].contains(&group))
-            && files.has_room()
-            && self.space.holds(now, SPARING_ROOM_TIMES * files.bytes)
-    }
-
-    /// Plans the compactions that dead bytes call for.
-    fn plan_compactions(&mut self, turn: &Turn, groups: &Groups, is_disk_full: bool) {
-        let free_bytes = self.space.free_bytes;
-        for number in groups.numbers() {
-            if !is_disk_full && self.spares_merges(turn.now, groups, number) {
-                continue;
-            }
-            let replica = &groups[number];
-            let (seen, files) =
-                ((replica.raft().applied_index(), replica.hidden_bytes()), self.files_of(groups, number));
-            if replica.dataset().is_weighed {
-                files.note_live(replica.dataset().bytes, seen.1);
-            }
-            files.review(turn.now, seen, is_disk_full, free_bytes, turn.settings.options.reclaim_after);
-            if files.is_due
-                && self.may_flush(groups, number)
-                && !replica.is_replaying()
-                && !self.plan.has(number)
-            {
-                count_due(turn, groups, [number]);
-                match is_disk_full {
-                    true => self.plan.put_first(&[number]),
-                    false => self.plan.add(std::iter::once((number, 0))),
-                }
-            }
-        }
     }
 
     /// Plans the checkpoints that keep the next start short. A start itself takes them too, so that a node
@@ -321,9 +321,9 @@ impl<D: Disk> Checkpoints<D> {
             self.relieve_at = Time::NEVER;
         } else if turn.now >= self.relieve_at {
             self.plan.add(self.with_unflushed(groups, behind()).into_iter());
-            self.relieve_at = turn.now + compactions::WAIT_MAX;
+            self.relieve_at = turn.now + group_files::WAIT_MAX;
         } else {
-            self.relieve_at = self.relieve_at.min(turn.now + compactions::WAIT_MAX);
+            self.relieve_at = self.relieve_at.min(turn.now + group_files::WAIT_MAX);
         }
     }
 
@@ -342,8 +342,9 @@ impl<D: Disk> Checkpoints<D> {
         groups: &Groups,
         free_bytes: Option<u64>,
     ) {
-        let size =
-            |number| self.files_of(groups, number).bytes + file_bytes_of(groups[number].unflushed().bytes());
+        let size = |number| {
+            self.files_of(groups, number).room_bytes + file_bytes_of(groups[number].unflushed().bytes())
+        };
         let mut needs = Needs {
             largest_group_bytes: groups.numbers().map(size).max().unwrap_or(0),
             entries_bytes: log.stats().live_bytes,
@@ -351,6 +352,8 @@ impl<D: Disk> Checkpoints<D> {
             surplus_bytes: log.surplus_bytes(),
             own_surplus_bytes: log.surplus_bytes(),
         };
+        let compacted = turn.directory.shards.iter().map(|shard| shard.compactions.read_bytes.load(Relaxed));
+        needs.flushed_bytes += compacted.sum::<u64>().min(needs.largest_group_bytes);
         // The shards share the disk. One that has published no segment has not started yet.
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let shards = turn.directory.shards.iter().enumerate();
@@ -450,8 +453,11 @@ impl<D: Disk> Checkpoints<D> {
                 self.plan.take_next();
                 continue;
             };
-            if groups[replica].machine().maintenance_beside(self.plan.are_memtables_full())
-                == Maintenance::Due
+            if self.is_recording(replica) {
+                return;
+            }
+            if groups[replica].machine().maintenance_beside(self.plan.pressure() > 0) == Maintenance::Due
+                || self.lacks_place(turn, groups, replica)
             {
                 runtime::mark!("save.machine_is_busy");
                 self.release(groups, replica);
@@ -480,31 +486,20 @@ impl<D: Disk> Checkpoints<D> {
 
     /// Step 2. False: the folder has no place for the file yet.
     fn spawn_flush(&mut self, turn: &Turn, groups: &mut Groups, number: usize, id: EntryId) -> bool {
-        let spares_merges = self.spares_merges(turn.now, groups, number);
-        let (files, replica) = (*self.files_of(groups, number), &mut groups[number]);
-        let hidden_bytes = replica.machine().hidden_bytes();
-        let merges = if spares_merges && !files.is_due {
-            Merges::Fewest
-        } else if files.merges_all(turn.now, hidden_bytes, self.space.free_bytes) {
-            Merges::All
-        } else if self.space.holds(turn.now, files.bytes + file_bytes_of(replica.unflushed().bytes())) {
-            Merges::BySize
-        } else {
-            Merges::Fewest
-        };
+        let (files, before) =
+            (*self.files_of(groups, number), self.files.folder().manifest(groups[number].group()));
+        let hidden_bytes = groups[number].machine().hidden_bytes();
+        let (merges, reach) = self.merges_of_flush(turn, groups, number, before.as_ref());
+        let replica = &mut groups[number];
         let Ok(slot) = self.files.folder().begin_build(replica.group(), id) else { return false };
-        let spec = BuildSpec {
-            store: turn.settings.store,
-            shard: u32::from(turn.shard),
-            membership: replica.config().encode(),
-        };
+        let spec = build_spec(turn, replica.config().encode(), reach.form.of_flush());
         let Some(flush) = replica.machine_mut().begin_flush(&self.files.loader, slot) else {
             groups.mark_dirty(number); // the replica has stopped
             return true;
         };
         replica.unflushed_mut().begin_flush();
         self.flushing.push_back(number);
-        self.flush_began = turn.now;
+        self.advanced_at = turn.now;
         count_milestone(turn, Milestone::Frozen, replica.group(), id);
         let rest = turn.pacer.flush_rest(&self.files.loader.pause);
         let (directory, shard, free_bytes) = (Arc::clone(&turn.directory), turn.shard, self.space.free_bytes);
@@ -512,8 +507,17 @@ impl<D: Disk> Checkpoints<D> {
             directory.shard(shard).flushed_bytes.fetch_add(bytes as u64, Relaxed);
             rest(bytes)
         });
-        let (flush, dead_bytes) =
-            (flush.merging(merges).sparing(self.space.spared_bytes()), files.dead_bytes(hidden_bytes));
+        let (flush, dead_bytes) = (
+            flush
+                .merging(
+                    if merges == Merges::All && files.bytes > reach.bytes { Merges::Fewest } else { merges },
+                    reach,
+                )
+                .sparing(self.space.spared_bytes()),
+            files.dead_bytes(hidden_bytes),
+        );
+        self.compactor.cancel(number, before.as_ref().map(|before| (before, flush.kept_runs())));
+        runtime::mark!("save.passes_compaction", self.compactor.has(number));
         let job = async move {
             FlushDone { replica: number, merges, dead_bytes, free_bytes, result: flush.run(spec, rest).await }
         };
@@ -528,7 +532,9 @@ impl<D: Disk> Checkpoints<D> {
     /// Holds the planned flushes back for a moment. Returns whether the replica can be frozen.
     pub(super) fn pause(&mut self, now: Time, groups: &Groups, replica: usize) -> bool {
         self.paused_until = now + PAUSE;
-        !self.is_under_way(replica) && groups[replica].machine().maintenance_beside(true) != Maintenance::Due
+        !self.is_under_way(replica)
+            && !self.is_recording(replica)
+            && groups[replica].machine().maintenance_beside(true) != Maintenance::Due
     }
 
     /// Step 1 out of turn, once the replica has applied `index`. False: not yet.
@@ -568,6 +574,8 @@ impl<D: Disk> Checkpoints<D> {
                     manifest.dead_bytes = dead_bytes;
                 }
                 count_milestone(turn, Milestone::Written, manifest.group, manifest.id);
+                turn.metrics().flushed_bytes_total.add(manifest.runs[0][0].bytes);
+                self.files_of(groups, replica).awaits_compaction |= merges == Merges::All;
                 self.lost_files.take_if(|lost| *lost == replica);
                 self.built.push(Built { replica, manifest, dead_bytes, guards: vec![guard], served });
                 self.record_built(turn, log, groups);
@@ -631,7 +639,7 @@ impl<D: Disk> Checkpoints<D> {
                 self.recorded.push_back(Recorded {
                     batch: log.building(),
                     built,
-                    is_installed: false,
+                    source: Source::Flush,
                     is_replaced: false,
                 });
             }
@@ -646,17 +654,21 @@ impl<D: Disk> Checkpoints<D> {
         manifest: Manifest,
         guards: Vec<Guard>,
     ) {
+        self.compactor.cancel(replica, None);
+        self.damaged.remove(&replica);
         for older in self.recorded.iter_mut().filter(|older| older.built.replica == replica) {
             older.is_replaced = true;
         }
         let built = Built { replica, dead_bytes: manifest.dead_bytes, manifest, guards, served: None };
-        self.recorded.push_back(Recorded { batch, built, is_installed: true, is_replaced: false });
+        self.recorded.push_back(Recorded { batch, built, source: Source::Peer, is_replaced: false });
     }
 
     /// Forgets a destroyed replica. Its files go once `batch` is durable.
     pub(super) fn forget(&mut self, batch: BatchSeq, replica: usize, group: GroupId) {
         self.group_files.get_mut(replica).into_iter().for_each(|files| *files = GroupFiles::default());
         self.held.take_if(|held| *held == replica);
+        self.compactor.cancel(replica, None);
+        self.damaged.remove(&replica);
         self.destroyed.push_back((batch, group));
     }
 
@@ -674,13 +686,30 @@ impl<D: Disk> Checkpoints<D> {
         }
         let (were_full, mut installed) = (self.plan.are_memtables_full(), Vec::new());
         while self.recorded.front().is_some_and(|recorded| recorded.batch <= durable)
-            && let Some(Recorded { built, is_installed, is_replaced, .. }) = self.recorded.pop_front()
+            && let Some(Recorded { built, source, is_replaced, .. }) = self.recorded.pop_front()
         {
             let Built { replica, manifest, dead_bytes, guards, served } = built;
-            self.files_of(groups, replica).replace(&manifest, dead_bytes);
+            let new = GroupFiles::of(&manifest, dead_bytes, self.file_bytes_min);
+            let is_due = source == Source::Compaction && self.files_of(groups, replica).is_due;
+            self.files_of(groups, replica).replace(new);
+            self.files_of(groups, replica).is_due = is_due;
             self.files.folder().publish(&manifest);
             drop(guards);
-            let (group, id, files) = (manifest.group, manifest.id, manifest.runs.len());
+            self.compactor.candidates.insert(replica);
+            self.files.delete_unused();
+            if turn.pacer.throttle.is_on() {
+                self.review_at_bytes = 0;
+            }
+            if source == Source::Compaction {
+                served
+                    .filter(|_| !is_replaced)
+                    .into_iter()
+                    .for_each(|files| groups[replica].machine_mut().end_flush(FlushEnd::Compacted(files)));
+                self.request_maintenance_if_wanted(groups, replica);
+                continue;
+            }
+            let is_installed = source == Source::Peer;
+            let (group, id, files) = (manifest.group, manifest.id, manifest.files().count());
             let bytes = manifest.bytes();
             tracing::info!(%group, %id, bytes, files, installed = is_installed, "has a new snapshot");
             if is_installed {
@@ -703,7 +732,6 @@ impl<D: Disk> Checkpoints<D> {
                 self.plan.add([(replica, unflushed)].into_iter());
             }
             groups.mark_dirty(replica);
-            self.files.delete_unused();
             if were_full {
                 self.measure_memtables(groups);
             }
@@ -738,7 +766,7 @@ impl<D: Disk> Checkpoints<D> {
         blocks: &mut Blocks,
         is_receiving: bool,
     ) {
-        let are_full = self.plan.are_memtables_full();
+        let are_full = self.plan.pressure() > 0;
         self.applied_bytes +=
             self.maintenance.run(turn, groups, blocks, &self.flushing, is_receiving, are_full);
     }
@@ -754,7 +782,10 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     pub(super) fn is_any_under_way(&self) -> bool {
-        !self.flushing.is_empty() || !self.built.is_empty() || !self.recorded.is_empty()
+        !self.flushing.is_empty()
+            || !self.built.is_empty()
+            || !self.recorded.is_empty()
+            || !self.compactor.is_idle()
     }
 }
 

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use raft::Index;
 
 /// The value of a deleted key. The first byte of any other value is not zero.
-pub(super) const DELETED: &[u8] = &[0, 0];
+pub(crate) const DELETED: &[u8] = &[0, 0];
 
 /// Whether a file's value says that its key was deleted.
 #[inline]
@@ -44,7 +44,7 @@ impl Tombstone {
 }
 
 impl RangeTombstones {
-    /// Beyond this size every further range is to be deleted key by key: each flush writes all range tombstones.
+    /// Beyond this size a compaction is to drop them, and only very large ranges get one: each flush writes all range tombstones.
     pub const BYTES_MAX: usize = 256 << 10;
 
     /// The length of the encoded form.
@@ -52,7 +52,7 @@ impl RangeTombstones {
         self.bytes
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Span<'_>, Index)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Span<'_>, Index)> {
         self.by_start
             .iter()
             .map(|(start, tombstone)| ((&start[..], tombstone.end.as_deref()), tombstone.index))
@@ -70,7 +70,7 @@ impl RangeTombstones {
 
     /// The range that hides a key of the layer that stands at the entry `layer`.
     #[inline]
-    pub(super) fn hiding(&self, key: &[u8], layer: Index) -> Option<Span<'_>> {
+    pub(crate) fn hiding(&self, key: &[u8], layer: Index) -> Option<Span<'_>> {
         if self.by_start.is_empty() {
             return None;
         }
@@ -79,7 +79,7 @@ impl RangeTombstones {
     }
 
     /// The parts of `span` that are deleted already, each with its entry.
-    pub(super) fn within<'a>(&'a self, (start, end): Span<'a>) -> impl Iterator<Item = (Span<'a>, Index)> {
+    pub(crate) fn within<'a>(&'a self, (start, end): Span<'a>) -> impl Iterator<Item = (Span<'a>, Index)> {
         let before =
             self.by_start.range::<[u8], _>((Bound::Unbounded, end.map_or(Bound::Unbounded, Bound::Excluded)));
         before.rev().take_while(move |(_, older)| older.reaches(start)).map(move |(first, older)| {
@@ -93,7 +93,7 @@ impl RangeTombstones {
     }
 
     /// Adds the newest, for a span that is not empty. Older ones keep what lies outside of it.
-    pub(super) fn add(&mut self, (start, end): Span<'_>, index: Index) {
+    pub(crate) fn add(&mut self, (start, end): Span<'_>, index: Index) {
         while let Some((first, older)) = self.last_before(end.map_or(Bound::Unbounded, Bound::Excluded))
             && older.reaches(start)
         {
@@ -116,9 +116,10 @@ impl RangeTombstones {
         self.by_start.insert(start.to_vec(), tombstone);
     }
 
-    /// Drops those that hide nothing, as the oldest file stands at the entry `oldest`.
-    pub(super) fn prune(&mut self, oldest: Index) {
-        self.by_start.retain(|_, tombstone| tombstone.index > oldest);
+    /// Drops those for which `is_needed` does not hold.
+    pub(crate) fn prune(&mut self, is_needed: impl Fn(Span<'_>, Index) -> bool) {
+        self.by_start
+            .retain(|start, tombstone| is_needed((start, tombstone.end.as_deref()), tombstone.index));
         self.bytes = self.by_start.iter().map(|(start, tombstone)| tombstone.bytes(start)).sum();
     }
 
@@ -170,7 +171,7 @@ mod tests {
             all.add((&[start], end.as_ref().map(|end| &end[..])), Index(index));
             deleted_at[start.into()..end.map_or(64, |[end]| end.into())].fill(index);
             let layer = index.saturating_sub(rng.u64(..20));
-            all.prune(Index(index.saturating_sub(20)));
+            all.prune(|_, at| at.0 > index.saturating_sub(20));
             for (key, at) in (0..).zip(deleted_at) {
                 assert_eq!(all.hiding(&[key], Index(layer)).is_some(), at > layer, "{key} in {all:?}");
             }

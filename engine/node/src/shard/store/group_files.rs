@@ -1,12 +1,13 @@
 //! The dead bytes in each group's files, and when they are worth a compaction of their own. It does no I/O.
 //!
 //! A state machine counts the bytes that its memtable hides. A flush adds them to the dead bytes of the files,
-//! and takes off what its merge has dropped. The manifest keeps that number over a restart.
+//! and a merge takes off what it has dropped. The manifest keeps that number over a restart.
 
 use std::time::Duration;
 
 use raft::{Index, Time};
-use snapshot::{FILES_MAX, Manifest};
+use snapshot::Manifest;
+use snapshot::{Form, Merges, RELEASED_FILES_MAX};
 
 /// A group is compacted once this part of its files is dead. The count leaves out some padding, so a fifth
 /// keeps the promise of a quarter.
@@ -24,13 +25,22 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The files of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GroupFiles {
+    /// Their size without compression, and on the disk.
     pub(super) bytes: u64,
+    pub(super) stored_bytes: u64,
+    /// The free space that a compaction of all of them needs.
+    pub(super) room_bytes: u64,
+    /// The size of the compaction that their sizes call for.
+    pub(super) debt_bytes: u64,
     /// Those of them that newer files hide.
     dead_bytes: u64,
-    count: usize,
+    /// The number of runs.
+    pub(super) count: usize,
     waiting: Option<Waiting>,
-    /// A compaction of all files is planned.
+    /// A flush is planned that merges all files, or has a compaction do so.
     pub(super) is_due: bool,
+    /// That compaction is to begin, or runs.
+    pub(super) awaits_compaction: bool,
     retry: Retry,
 }
 
@@ -54,24 +64,40 @@ struct Waiting {
 }
 
 impl GroupFiles {
-    pub(super) fn of(manifest: &Manifest, dead_bytes: u64) -> GroupFiles {
+    /// `file_bytes_min` is the least size at which a compaction ends a file.
+    pub(super) fn of(manifest: &Manifest, dead_bytes: u64, file_bytes_min: u64) -> GroupFiles {
+        let (sizes, stored_bytes) = (snapshot::sizes_of(&manifest.runs), manifest.bytes());
+        let due = Merges::BySize.of_compaction(&sizes, sizes.len(), Form::Raw).unwrap_or_default();
         GroupFiles {
-            bytes: manifest.bytes(),
+            bytes: manifest.plain_bytes(),
+            stored_bytes,
+            room_bytes: snapshot::room_to_merge(
+                &manifest.runs,
+                Form::Raw.file_bytes(manifest, file_bytes_min),
+            ),
+            debt_bytes: sizes[due].iter().sum(),
             dead_bytes,
-            count: manifest.runs.len(),
+            count: sizes.len(),
             ..GroupFiles::default()
         }
     }
 
     /// Takes the files of a new checkpoint. A compaction goes on waiting, as a full disk flushes after each entry.
-    pub(super) fn replace(&mut self, manifest: &Manifest, dead_bytes: u64) {
-        let retry = if manifest.runs.len() > 1 { self.retry } else { Retry::default() };
-        *self = GroupFiles { retry, waiting: self.waiting, ..GroupFiles::of(manifest, dead_bytes) };
+    pub(super) fn replace(&mut self, new: GroupFiles) {
+        let (retry, awaits_compaction) =
+            if new.count > 1 { (self.retry, self.awaits_compaction) } else { Default::default() };
+        *self = GroupFiles { retry, awaits_compaction, waiting: self.waiting, ..new };
     }
 
     /// The dead bytes, with those that the memtable hides.
     pub(super) fn dead_bytes(&self, hidden_bytes: u64) -> u64 {
         self.dead_bytes.saturating_add(hidden_bytes).min(self.bytes)
+    }
+
+    /// Takes off the dead bytes that a compaction has dropped, and returns the rest.
+    pub(super) fn drop_dead(&mut self, bytes: u64) -> u64 {
+        self.dead_bytes = self.dead_bytes(0).saturating_sub(bytes);
+        self.dead_bytes
     }
 
     /// Corrects a count that is far too low, as that of an older release's files is, by the size of the keys
@@ -87,14 +113,18 @@ impl GroupFiles {
     fn is_worth_it(&self, now: Time, hidden_bytes: u64, parts: u64, free_bytes: u64) -> bool {
         let dead_bytes = self.dead_bytes(hidden_bytes);
         let live_bytes = self.bytes - dead_bytes;
-        let has_waited = now >= self.retry.at && free_bytes >= self.retry.free_bytes.min(live_bytes);
-        let may_fit = live_bytes / 2 <= free_bytes && (has_waited || live_bytes < self.retry.live_bytes);
+        if self.awaits_compaction && hidden_bytes < self.bytes {
+            return false;
+        }
+        let needed_bytes = (live_bytes / (self.bytes / self.stored_bytes.max(1)).max(1)).min(self.room_bytes);
+        let has_waited = now >= self.retry.at && free_bytes >= self.retry.free_bytes.min(needed_bytes);
+        let may_fit = needed_bytes / 2 <= free_bytes && (has_waited || live_bytes < self.retry.live_bytes);
         dead_bytes >= DEAD_BYTES_MIN.max(self.bytes / parts) && may_fit
     }
 
     /// Whether a checkpoint can have one file more.
     pub(super) fn has_room(&self) -> bool {
-        self.count < FILES_MAX
+        self.count < RELEASED_FILES_MAX
     }
 
     /// Whether a flush that begins now merges all files.
@@ -130,6 +160,7 @@ impl GroupFiles {
         let live_bytes = self.bytes.saturating_sub(dead_bytes) / 4 * 3;
         let free_bytes = too_few_bytes.map_or(0, |bytes| bytes.saturating_add(bytes / 4));
         (self.waiting, self.is_due) = (None, false);
+        self.awaits_compaction = false;
         self.retry = Retry { at: now + WAIT_MAX, free_bytes, live_bytes };
     }
 }
@@ -141,7 +172,13 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn files(dead_bytes: u64) -> GroupFiles {
-        GroupFiles { bytes: 100 * MIB, dead_bytes, ..GroupFiles::default() }
+        GroupFiles {
+            bytes: 100 * MIB,
+            stored_bytes: 100 * MIB,
+            room_bytes: 100 * MIB,
+            dead_bytes,
+            ..GroupFiles::default()
+        }
     }
 
     /// The second at which a compaction is due, within two minutes.

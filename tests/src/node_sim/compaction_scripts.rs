@@ -1,0 +1,143 @@
+//! Scripts about compactions, slowed writers, and reads that wait for the disk.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use testkit::client::Value;
+
+use super::moving_scripts::bulk;
+use super::profile::Profile;
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+const MS: u64 = 1000;
+const KEYS: usize = 400;
+
+/// A cluster whose keys are in files, and whose first machine leads.
+fn on_files(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -> (Script, usize) {
+    let nodes = [1, 3][random.usize(..2)];
+    let mut script = Script::begin(random.fork(), trace, nodes, |profile| {
+        (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 50, 0);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
+        change(profile);
+    });
+    script.pass(2000 * MS);
+    script.lead(0);
+    (script, nodes.into())
+}
+
+fn write_all(script: &mut Script, lines: &[String]) {
+    script.put(0, "awake", "1");
+    let replies = script.pipeline(0, lines);
+    script.claim(
+        replies.len() == lines.len() && replies.iter().all(|reply| reply.error_code().is_none()),
+        &format!("writes get {replies:?}"),
+    );
+}
+
+/// Keys are written and deleted while compactions run, the power fails, and followers return by snapshots.
+pub fn compactions_outlast_power_cuts(mut random: Rng, trace: Trace) {
+    let cache_bytes = [0, u64::MAX][random.usize(..2)];
+    let (mut script, nodes) = on_files(&mut random, trace, |profile| {
+        (profile.snapshot_after_bytes, profile.mapped_bytes_max) = (16 << 10, cache_bytes)
+    });
+    let (mut model, mut has_compacted) = (BTreeMap::new(), false);
+    for round in 0..60 {
+        let lines = Vec::from_iter((0..30).map(|_| match (random.usize(..KEYS), random.u8(..4)) {
+            (key, 0) => {
+                model.remove(&key);
+                format!("DEL k{key}")
+            }
+            (key, _) => {
+                model.insert(key, format!("{round}.").repeat(random.usize(1..300)));
+                format!("SET k{key} {}", model[&key])
+            }
+        }));
+        write_all(&mut script, &lines);
+        script.pass(random.u64(..150 * MS));
+        has_compacted |= script.world.machines[0]
+            .running()
+            .is_some_and(|node| node.metrics(0).compacted_bytes_total.get() > 0);
+        match round % 20 {
+            10 if nodes > 1 => script.cut_power(2),
+            14 if nodes > 1 => script.restart(2),
+            7 | 19 => {
+                script.cut_power(0);
+                script.restart(0);
+            }
+            _ => {}
+        }
+    }
+    script.claim(has_compacted, "no compaction has run");
+    for (machine, key) in (0..nodes).flat_map(|machine| (0..KEYS).map(move |key| (machine, key))) {
+        script.wait_holds(machine, &format!("k{key}"), model.get(&key).map(String::as_str));
+    }
+    script.end();
+}
+
+fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
+    let began_us = script.now_us();
+    let (reply, took_us) = (script.ask_at_once(machine, line), script.now_us() - began_us);
+    script.claim(
+        reply.as_ref().is_some_and(|reply| reply.error_code().is_none()) && took_us <= 50 * MS,
+        &format!("{line} gives {reply:?} after {took_us} us"),
+    );
+}
+
+/// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
+pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
+    let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
+    for _ in 0..2 {
+        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {old}"))));
+        script.save(0);
+        script.pass(1000 * MS);
+    }
+    let machine = random.usize(..nodes);
+    let freeze = |script: &mut Script| {
+        script.put(0, "hot", "old");
+        script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
+    };
+    freeze(&mut script);
+    script.send_aside(machine, "MGET k0 k1 k2");
+    script.pass(10 * MS);
+    ["GET hot", "SET hot other", "GET hot"]
+        .into_iter()
+        .for_each(|line| claim_at_once(&mut script, machine, line));
+    script.pass(1000 * MS);
+
+    freeze(&mut script);
+    let replies = script.pipeline(machine, &["GET k3", "SET k3 new"].map(String::from));
+    script.claim(
+        replies == [bulk(&old), Value::Simple("OK".into())],
+        "a read sees a later write of its connection",
+    );
+
+    freeze(&mut script);
+    script.send(machine, &["GET k4", "GET hot"].map(String::from));
+    script.pass(20 * MS);
+    script.send_aside(0, "MSET k4 new hot new");
+    let replies = script.replies(2);
+    script.claim(
+        replies.len() == 2 && replies != [bulk("new"), bulk("old")],
+        "the second read sees an older state",
+    );
+    script.end();
+}
+
+/// A flush hangs, so writers are slowed more and more. Reads are answered at once, and every write takes effect in the end.
+pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
+    let ((mut script, nodes), value) =
+        (on_files(&mut random, trace, |profile| profile.unsaved_bytes_max = 1 << 20), "x".repeat(10_000));
+    script.put(0, "hot", "1");
+    script.disk(0).freeze_others_until(script.now_us() + 2000 * MS);
+    for key in 0..130 {
+        script.send_aside(key % nodes, &format!("SET k{key} {value}"));
+        script.pass(if key < 80 { 10 * MS } else { 100 });
+    }
+    claim_at_once(&mut script, random.usize(..nodes), "GET hot");
+    (0..130).for_each(|key| script.wait_holds(0, &format!("k{key}"), Some(&value)));
+    let slowed_us =
+        script.world.machines[0].running().map(|node| node.metrics(0).writes_slowed_us_total.get());
+    script.claim(slowed_us > Some(100 * MS), &format!("writers were slowed for {slowed_us:?} us"));
+    script.end();
+}
