@@ -143,3 +143,11 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RingraftVersionsDiffer", alertstate="firing"})
         eval_time: 1h
         exp_samples: [{ labels: '{job="ringraft"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'ringraft_writes_slowed_us_total{job="calm"}', values: '0+1000000x60' }
+      - { series: 'ringraft_writes_slowed_us_total{job="ringraft"}', values: '0+30000000x60' }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RingraftWritesAreSlowed", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{job="ringraft"}', value: 1 }]

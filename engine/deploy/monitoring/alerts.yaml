@@ -114,3 +114,10 @@ groups:
         annotations:
           summary: The nodes run different releases.
           remedy: "Finish the update, and then run ringraft upgrade."
+      - alert: RingraftWritesAreSlowed
+        expr: rate(ringraft_writes_slowed_us_total[5m]) > 250000
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A node holds writes back for over a quarter of the time, because its flushes or compactions are behind.
+          remedy: "Write less, or give the node a faster disk, a free core or more memory."

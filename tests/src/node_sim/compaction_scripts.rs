@@ -126,8 +126,14 @@ pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
 
 /// A flush hangs, so writers are slowed more and more. Reads are answered at once, and every write takes effect in the end.
 pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
-    let ((mut script, nodes), value) =
-        (on_files(&mut random, trace, |profile| profile.unsaved_bytes_max = 1 << 20), "x".repeat(10_000));
+    let ((mut script, nodes), value) = (
+        on_files(&mut random, trace, |profile| {
+            // The log must need no new segment while the disk hangs.
+            (profile.segment_bytes, profile.log_bytes_max) = (2 << 20, 64 << 20);
+            profile.unsaved_bytes_max = 1 << 20;
+        }),
+        "x".repeat(10_000),
+    );
     script.put(0, "hot", "1");
     script.disk(0).freeze_others_until(script.now_us() + 2000 * MS);
     for key in 0..130 {

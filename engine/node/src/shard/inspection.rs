@@ -22,8 +22,8 @@ pub struct SnapshotLook {
     pub group: GroupId,
     /// The files of the newest published snapshot.
     pub published: Vec<String>,
-    /// The files of snapshots whose records are not durable yet.
-    pub pending: Vec<String>,
+    /// The files of each snapshot whose record is not durable yet.
+    pub pending: Vec<Vec<String>>,
 }
 
 /// A queue's size and limit.

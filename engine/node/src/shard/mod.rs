@@ -13,7 +13,6 @@
 //! `receiving.rs` does that for the frames of peers.
 //! A turn never awaits: time, network and the results of the disk come in as values.
 
-mod admission;
 pub mod answers;
 mod background;
 mod calls;
@@ -21,6 +20,7 @@ mod cluster;
 pub(crate) mod driver;
 #[cfg(test)]
 mod fixtures;
+mod from_threads;
 pub mod front;
 pub(crate) mod groups;
 mod guests;
@@ -64,11 +64,11 @@ use crate::directory::checkups::Symptoms;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
-use crate::request::{Kind, Offers, Outcome, Owner, ReplyTo, Request, Unanswered};
-use admission::{Deferred, FromThreads};
+use crate::request::{Kind, Outcome, Owner, ReplyTo, Unanswered};
 use background::{Background, Job};
 use calls::Calls;
 use cluster::ClusterDriver;
+use from_threads::FromThreads;
 use front::{Front, Fronts, Host, StoreRequest};
 use groups::applier::Applier;
 use groups::intake::Intake;
@@ -103,7 +103,8 @@ pub(crate) struct Shard<D: Disk> {
 
     turn: Turn,
     calls: Calls,
-    deferred: Deferred,
+    /// The input of clients that are not admitted yet. The shard's receive buffers bound it to a few MiB.
+    deferred: Vec<Input>,
     remote_files: RemoteFiles,
     background: Background<Finished<D>>,
     next_heartbeat: Time,
@@ -148,7 +149,7 @@ impl<D: Disk> Shard<D> {
             cluster: ClusterDriver::new(&turn),
             turn,
             calls: Calls::default(),
-            deferred: Deferred::default(),
+            deferred: Vec::new(),
             remote_files: RemoteFiles::default(),
             background,
             next_heartbeat: now,
@@ -263,19 +264,17 @@ impl<D: Disk> Shard<D> {
     /// [`Shard::dispatch`]. Returns whether this turn admits clients.
     fn receive(&mut self, inputs: &mut Vec<Input>) -> bool {
         let now = self.turn.now;
-        let is_admitting = self.turn.pacer.admits_clients(now);
-        let admits_clients = is_admitting && !self.cluster.awaits_level(&self.turn) && !self.fetches_setup;
-        if is_admitting {
-            self.dispatch_deferred();
-        }
-        let deferred = if admits_clients { std::mem::take(&mut self.deferred.inputs) } else { Vec::new() };
+
+        let admits_clients = !self.cluster.awaits_level(&self.turn) && !self.fetches_setup;
+
+        let deferred = if admits_clients { std::mem::take(&mut self.deferred) } else { Vec::new() };
         for input in deferred.into_iter().chain(inputs.drain(..)) {
             let Shard { turn, front, peers, store, .. } = self;
             if !admits_clients
                 && let Input::ClientData { socket, .. } | Input::Ended { socket, .. } = &input
                 && front.has_socket(*socket)
             {
-                self.deferred.inputs.push(input);
+                self.deferred.push(input);
                 continue;
             }
             let Some(input) = store.handle_input(now, input, peers.local()) else { continue };
@@ -300,15 +299,6 @@ impl<D: Disk> Shard<D> {
         }
         self.follow_links();
         admits_clients
-    }
-
-    /// Gives the groups the requests that have waited for admission.
-    fn dispatch_deferred(&mut self) {
-        let deferred = std::mem::take(&mut self.deferred.requests);
-        if !deferred.is_empty() {
-            self.intake().dispatch(&deferred.iter().map(Request::offer).collect::<Offers<'_>>());
-            self.route_outputs();
-        }
     }
 
     /// Turns the links' outputs into socket actions, and routes their events.
@@ -453,13 +443,13 @@ impl<D: Disk> Shard<D> {
         has_input || has_others
     }
 
-    /// Handles the messages of other threads, and collects the requests that this turn admits. Returns whether there are any.
+    /// Handles the messages of other threads, and collects their requests. Returns whether there are any.
     fn take_messages(&mut self, messages: &mut Vec<ShardMessage>, requests: &mut FromThreads) -> bool {
         messages.drain(..).for_each(|message| self.handle_message(message, requests));
         if self.calls.has_held() {
             self.calls.release(&self.turn, self.cluster.has_level(&self.turn), &mut requests.single);
         }
-        self.deferred.take_waiting(&self.turn, requests);
+
         !requests.single.is_empty() || !requests.parcels.is_empty()
     }
 
@@ -858,8 +848,7 @@ impl<D: Disk> Shard<D> {
             || !calls.is_empty()
             || groups.owes_answers()
             || peers.owes_answers(turn.now);
-        let owes =
-            (owes || !self.deferred.requests.is_empty()) && !runtime::mutant!("stop.leaves_unanswered");
+        let owes = owes && !runtime::mutant!("stop.leaves_unanswered");
         turn.directory.shard(turn.shard).owes_nothing.store(!owes, Ordering::SeqCst);
         !is_transferring && !groups.iter().any(Replica::has_writes) && turn.directory.shards.owe_nothing()
     }

@@ -1,4 +1,4 @@
-//! The pacer decides how much background work may run now, and how much time clients get.
+//! The pacer decides how much background work may run now, and how fast writers may be.
 //!
 //! It goes by two facts. *Load*: requests were served, or the log took entries, in the last 200 ms.
 //! *Lag*: how far checkpoints are behind the log.
@@ -12,7 +12,7 @@
 //! | sending snapshots, and entries for a replica that moves | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
 //! | receiving snapshots, backups | 256 MiB/s | the same | |
 //! | scrubbing the log, and sorted files | 4 MiB/s | the same | |
-//! | clients | every turn | every turn | down to an eighth of the time |
+//! | writers | no limit | no limit | as the [`Throttle`] allows |
 //!
 //! Background writes are limited because on many devices the log's sync waits for them. The limits follow the
 //! log's rate because the work must keep up, or the log and the memtables grow without end.
@@ -56,14 +56,12 @@ const MAINTENANCE_AFTER_START: Duration = Duration::from_millis(200);
 /// The pause after scrubbing 1 MiB: a few thousandths of a disk's rate.
 const SCRUB_REST: Duration = Duration::from_millis(250);
 
-/// Clients are slowed from this lag on. With small values and one shard, five rounds take 2 GiB of memory.
+/// Writers are slowed from this lag on. With small values and one shard, five rounds take 2 GiB of memory.
 const OVERRUN_ROUNDS: u64 = 3;
-/// Clients are not slowed below this many bytes of log since the last round.
+/// Writers are not slowed below this many bytes of log since the last round.
 const OVERRUN_BYTES_MIN: u64 = 64 << 20;
-/// Clients get at least one share in this many.
-const SHARES_MAX: u32 = 8;
-/// Clients wait no longer than this at a time.
-const CLIENT_REST_MAX: Duration = Duration::from_millis(50);
+/// Rounds alone slow them no harder than this. The memtables have a limit of their own.
+const OVERRUN_PRESSURE_MAX: u64 = 850;
 
 /// Work that asks before it moves bytes: [`Pacer::take`].
 #[derive(Clone, Copy)]
@@ -106,13 +104,11 @@ impl Lag {
         }
     }
 
-    /// Clients get one share in this many of the shard's time. Each further round halves their time.
-    pub(super) fn shares(self) -> u32 {
-        if self.bytes < OVERRUN_BYTES_MIN {
-            return 1;
-        }
-        let overrun = u32::try_from((self.rounds + 1).saturating_sub(OVERRUN_ROUNDS)).unwrap_or(u32::MAX);
-        1_u32.checked_shl(overrun).unwrap_or(SHARES_MAX).min(SHARES_MAX)
+    /// How hard writers are slowed, in thousandths. Each further round halves what is left.
+    pub(super) fn pressure(self) -> u64 {
+        let overrun =
+            if self.bytes < OVERRUN_BYTES_MIN { 0 } else { (self.rounds + 1).saturating_sub(OVERRUN_ROUNDS) };
+        (1000 - (1000 >> overrun.min(10))).min(OVERRUN_PRESSURE_MAX)
     }
 }
 
@@ -142,10 +138,6 @@ pub(super) struct Pacer {
     pub(super) throttle: Throttle,
     transfers: [RateLimit; 3],
     chores: [Time; 3],
-    shares: u32,
-    /// The beginning of the last turn, if it admitted clients.
-    admitted_at: Option<Time>,
-    clients_rest_until: Time,
 }
 
 impl Pacer {
@@ -181,9 +173,6 @@ impl Pacer {
             throttle: Throttle::default(),
             transfers: [(); 3].map(transfer),
             chores: [Time(0), Time(0), now + MAINTENANCE_AFTER_START],
-            shares: 1,
-            admitted_at: None,
-            clients_rest_until: Time(0),
         }
     }
 
@@ -317,35 +306,12 @@ impl Pacer {
         })
     }
 
-    /// Sets the clients' share of the time: [`Lag::shares`].
-    pub(super) fn set_shares(&mut self, shares: u32) {
-        self.shares = shares.max(1);
-    }
-
-    /// Admission control: whether the turn that begins `now` reads clients. After one that did, they wait for
-    /// the other shares.
-    pub(super) fn admits_clients(&mut self, now: Time) -> bool {
-        if let Some(admitted_at) = self.admitted_at.take() {
-            let took = now.saturating_sub(admitted_at);
-            self.clients_rest_until = now + (took * (self.shares - 1)).min(CLIENT_REST_MAX);
-        }
-        let admits = now >= self.clients_rest_until;
-        self.admitted_at = admits.then_some(now);
-        admits
-    }
-
-    /// Whether clients wait for the other shares at the time `now`.
-    pub(super) fn holds_clients(&self, now: Time) -> bool {
-        now < self.clients_rest_until
-    }
-
-    /// When a waiting flush or the clients may go on.
+    /// When a waiting flush or compaction may go on.
     pub(super) fn deadline(&self, now: Time) -> Time {
         let gate = self.flush.borrow();
         let flush = if gate.waiting.is_empty() { Time::NEVER } else { gate.due.min(self.loaded_until) };
         // A step may meet its limit after this turn, on a shard that has no other reason for a turn.
-        let flush = if self.has_compaction() && self.is_node_loaded { flush.min(now + REST) } else { flush };
-        if now < self.clients_rest_until { flush.min(self.clients_rest_until) } else { flush }
+        if self.has_compaction() && self.is_node_loaded { flush.min(now + REST) } else { flush }
     }
 }
 
@@ -449,23 +415,6 @@ mod tests {
 
     fn rest(pacer: &Pacer) -> Option<Duration> {
         pacer.flush.borrow_mut().rest()
-    }
-
-    #[test]
-    fn clients_have_one_share_of_the_time() {
-        let mut pacer = pacer();
-        assert!(
-            pacer.admits_clients(Time(1000))
-                && pacer.admits_clients(Time(1001))
-                && pacer.admits_clients(Time(9000))
-        );
-        assert_eq!(pacer.deadline(Time(9000)), Time::NEVER);
-        pacer.set_shares(3);
-        assert!(!pacer.admits_clients(Time(10_000)), "the turn took one millisecond: two for others");
-        assert_eq!(pacer.deadline(Time(10_000)), Time(12_000));
-        assert!(!pacer.admits_clients(Time(11_999)) && pacer.admits_clients(Time(12_000)));
-        assert!(!pacer.admits_clients(Time(900_000)), "at most fifty milliseconds");
-        assert!(pacer.admits_clients(Time(950_000)));
     }
 
     #[test]

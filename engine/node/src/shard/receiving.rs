@@ -8,15 +8,15 @@ use raft::{Body, NodeId};
 use runtime::Disk;
 use smallvec::SmallVec;
 
+use super::Shard;
 use super::groups::Incoming;
 use super::peers::{self, Question};
-use super::{Shard, admission};
 use crate::base::io::Action;
 use crate::base::level::{Level, TYPED_FRAMES};
 use crate::base::wire::older::Translated;
 use crate::base::wire::{CallKind, Note, Topic};
 use crate::request::Owner;
-use crate::request::{Outcome, ReplyTo, Request, RequestHead, offers};
+use crate::request::{Outcome, ReplyTo, RequestHead, offers};
 
 impl<D: Disk> Shard<D> {
     /// Takes all whole frames of a link. A link that sends nonsense is closed.
@@ -116,9 +116,6 @@ impl<D: Disk> Shard<D> {
             let (head, bytes) = (RequestHead::forwarded(call, peer, now), &tail[range]);
             match call.kind {
                 CallKind::Question(topic) => self.handle_question(peer.node, head.reply_to, topic, bytes),
-                _ if admission::must_wait(&self.turn, &head) => {
-                    self.deferred.requests.push(Request { head, bytes: bytes.to_vec() })
-                }
                 _ => requests.push((head, bytes)),
             }
         }

@@ -239,16 +239,15 @@ fn after_a_save_by_hand_the_next_is_due_a_whole_stretch_of_log_later() {
 }
 
 #[test]
-fn requests_of_other_threads_wait_for_admission_as_clients_do() {
+fn writes_of_other_threads_are_slowed_as_those_of_clients_are() {
     let mut alone = Alone::start(1);
     let number = alone.shard.groups.number_of(GroupId(1)).expect("its only group");
     let last = alone.shard.groups[number].raft().last();
-    // The last turn seems to take a millisecond, and clients have an eighth of the time.
-    alone.shard.turn.pacer.set_shares(8);
-    alone.now = alone.now + Duration::from_millis(1);
+    alone.shard.turn.pacer.throttle.set_pressure(alone.now, 500);
+    alone.shard.turn.pacer.throttle.charge(number, 256 << 10);
     let written = alone.increment();
     assert_eq!(alone.shard.groups[number].raft().last(), last);
-    assert!(alone.shard.deadline() <= alone.now + Duration::from_millis(7));
+    assert!(alone.shard.deadline() <= alone.now + Duration::from_millis(4));
     alone.pass(STEP * 3);
     assert!(written.wait().is_some_and(|(outcome, _)| outcome == Outcome::Done));
 }

@@ -70,12 +70,12 @@ impl Files {
         named.was_pending = is_pending;
         for SnapshotLook { group, published, pending } in snapshots() {
             let files = named.files.entry(group).or_default();
-            // What is published while its own record is on its way came too early. Another record on its way, of a peer's
-            // snapshot that was installed behind a save, says nothing about it.
-            if !published.iter().any(|file| pending.contains(file)) {
+            // What is published while its own record is on its way came too early. Another record on its way says nothing
+            // about it, although the two may share files.
+            if !pending.contains(&published) {
                 files.0 = published;
             }
-            files.1 = pending;
+            files.1 = pending.concat();
         }
     }
 }

@@ -174,7 +174,11 @@ fn files_that_are_open_or_named_must_stay() {
         |name: &str, was_open| [Removed { path: format!("/shard/snapshots/{name}").into(), was_open }];
     let look = |published: &str, pending: &str| {
         let files = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        vec![SnapshotLook { group: GroupId(1), published: files(published), pending: files(pending) }]
+        vec![SnapshotLook {
+            group: GroupId(1),
+            published: files(published),
+            pending: pending.split_terminator(',').map(files).collect(),
+        }]
     };
     let after = |file: &'static str, was_open| {
         condemned(|checks| {
@@ -198,8 +202,8 @@ fn files_that_are_open_or_named_must_stay() {
     assert_eq!(later, None, "superseded, and another start's business");
     let two_on_their_way = |file: &'static str| {
         condemned(|checks| {
-            checks.files.check(place, 1, true, || look("old", "saved installed"));
-            checks.files.check(place, 1, true, || look("saved", "installed"));
+            checks.files.check(place, 1, true, || look("old shared", "saved shared, installed shared"));
+            checks.files.check(place, 1, true, || look("saved shared", "installed shared"));
             checks.files.removed(place, 1, &removed(file, false));
         })
     };

@@ -388,7 +388,7 @@ impl<D: Disk> Store<D> {
                 .checkpoints
                 .pending()
                 .filter(|manifest| manifest.group == group)
-                .flat_map(files)
+                .map(files)
                 .collect(),
         }
     }

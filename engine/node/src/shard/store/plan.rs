@@ -251,9 +251,12 @@ mod tests {
     fn clients_are_throttled_when_checkpoints_lag() {
         let mib = |mib: u64| facts(mib << 20, 0);
         let plan = CheckpointPlan::new(100 << 20, u64::MAX, 1 << 40, mib(0));
-        assert_eq!([0, 299, 300, 400, 500, 5000].map(|log| plan.lag(mib(log)).shares()), [1, 1, 2, 4, 8, 8]);
+        assert_eq!(
+            [0, 299, 300, 400, 500, 5000].map(|log| plan.lag(mib(log)).pressure()),
+            [0, 0, 500, 750, 850, 850]
+        );
         let plan = CheckpointPlan::new(1 << 20, u64::MAX, 1 << 40, mib(0));
-        assert_eq!([63, 64].map(|log| plan.lag(mib(log)).shares()), [1, 8], "not for little");
+        assert_eq!([63, 64].map(|log| plan.lag(mib(log)).pressure()), [0, 850], "not for little");
     }
 
     #[test]

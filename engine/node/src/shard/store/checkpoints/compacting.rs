@@ -233,7 +233,9 @@ impl<D: Disk> Checkpoints<D> {
     }
 
     /// Sets the pace of writers and compactions by what the store is behind, and publishes that.
-    pub(super) fn review_debt(&mut self, turn: &mut Turn, groups: &Groups, is_disk_full: bool) {
+    pub(super) fn review_debt(&mut self, turn: &mut Turn, log: &Log<D>, groups: &Groups) {
+        let (is_disk_full, of_flushes) =
+            (log.is_disk_full(), self.plan.pressure().max(self.lag(log).pressure()));
         let (mut runs, mut debt_bytes, mut is_blocked) = (0, 0, false);
         for number in groups.numbers() {
             let files = *self.files_of(groups, number);
@@ -254,9 +256,7 @@ impl<D: Disk> Checkpoints<D> {
             self.files.delete_unused();
         }
         let of_runs = if self.compactor.is_idle() { 0 } else { snapshot::pressure_of(runs) };
-        turn.pacer
-            .throttle
-            .set_pressure(turn.now, if is_disk_full { 0 } else { of_runs.max(self.plan.pressure()) });
+        turn.pacer.throttle.set_pressure(turn.now, if is_disk_full { 0 } else { of_runs.max(of_flushes) });
         let own = &turn.directory.shard(turn.shard).compactions;
         let hurries = runs > HURRY_RUNS || is_blocked || is_disk_full;
         own.rate.store(if hurries { u64::MAX } else { turn.pacer.compaction_rate().unwrap_or(0) }, Relaxed);

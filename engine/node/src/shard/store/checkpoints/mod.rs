@@ -250,14 +250,14 @@ impl<D: Disk> Checkpoints<D> {
             || log.written_bytes() >= self.review_at_bytes
     }
 
-    /// Plans the checkpoints that are due, and tells the pacer the clients' share.
+    /// Plans the checkpoints that are due, and sets the pace of writers.
     pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
         self.share_memory(turn, groups);
         self.measure_memtables(groups);
-        self.review_debt(turn, groups, log.is_disk_full());
+        self.review_debt(turn, log, groups);
         let facts = log_facts(log);
         self.review_at_bytes = facts.written_bytes + turn.settings.snapshot_after_bytes / REVIEWS_PER_ROUND;
-        turn.pacer.set_shares(self.plan.lag(facts).shares());
+
         if self.plan.lag(facts).is_near_cap {
             self.paused_until = Time(0);
         }
