@@ -54,7 +54,7 @@ pub use file::block::{Block, Item};
 pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
 pub use file::key_blocks::Brief;
 pub use file::layout::Summary;
-pub use file::reader::{CheckPass, SortedFile};
+pub use file::reader::{CheckPass, FileReader, SortedFile};
 pub use file::stream::{Blocks, FileStream, Scan};
 pub use flush::{Flush, Flushed, SMALL_FILE_BYTES};
 pub use folder::limits::Limits;
@@ -73,8 +73,10 @@ pub use loader::{Loader, OpenMode, Pause};
 pub use machine::frozen::{CheckEntry, Frozen, IsDeleted, Progress, RestoreError, SaveSink};
 pub use machine::panics::caught;
 pub use mmap::Map;
-pub use store::saved::Saved;
-pub use store::{Changes, Ends, Items, Maintenance, Parts, Seen, Spot, Spots, Store, ValueMut};
+pub use store::saved::{Saved, Version};
+pub use store::{
+    Changes, Ends, Items, Maintenance, PARTITIONS, Partitioning, Parts, Seen, Spot, Spots, Store, ValueMut,
+};
 pub use transfer::rate::{RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 
 #[cfg(not(target_endian = "little"))]

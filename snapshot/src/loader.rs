@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -131,7 +132,7 @@ impl<D: Disk> Loader<D> {
                 .add(self.open_file(*reference, check, mode, opened.is_empty()).await?, mode.is_whole);
             if !open.file.has_section(Section::Filters) {
                 let sections = [Section::Index, Section::Filters]
-                    .map(|section| Load::new(Rc::clone(&open), Some(section)));
+                    .map(|section| Load::new(Arc::clone(&open), Some(section)));
                 self.load(&sections).await?;
                 self.cache.loaded(&sections);
             }

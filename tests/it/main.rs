@@ -11,6 +11,7 @@ mod balance;
 mod clients;
 mod closing;
 mod cluster_clients;
+mod compactions;
 mod connections;
 mod containers;
 mod core_partitions;

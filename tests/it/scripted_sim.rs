@@ -944,3 +944,13 @@ fn a_cold_read_holds_up_only_its_connection() {
 fn reads_pass_slowed_writers() {
     on_many_seeds(compaction_scripts::reads_pass_slowed_writers);
 }
+
+#[test]
+fn writes_load_their_blocks_before_they_commit() {
+    on_many_seeds(compaction_scripts::writes_load_their_blocks_before_they_commit);
+}
+
+#[test]
+fn a_transfer_outlasts_its_receivers_restart() {
+    on_many_seeds(compaction_scripts::a_transfer_outlasts_its_receivers_restart);
+}

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use ringraft::kv::Position;
 use ringraft::kv::entry::save_key;
-use snapshot::{Map, SortedFile};
+use snapshot::{FileReader, Map};
 
 use super::data::overwritten;
 use super::files;
@@ -14,7 +14,7 @@ use crate::log::on_shard;
 /// Files that are mapped, resident, and verified.
 pub(super) struct Ours {
     /// Newest first.
-    runs: Vec<SortedFile<Map>>,
+    runs: Vec<FileReader<Map>>,
     /// The saved form of the key that is asked for.
     saved: Vec<u8>,
 }
@@ -59,7 +59,7 @@ impl Ours {
 }
 
 /// A file of all keys, or of those that are overwritten.
-fn add_file(dir: PathBuf, keys: u32, overwrites: u8) -> anyhow::Result<SortedFile<Map>> {
+fn add_file(dir: PathBuf, keys: u32, overwrites: u8) -> anyhow::Result<FileReader<Map>> {
     let path = on_shard(move |context| async move {
         let folder = files::open_folder(&context, &dir, &[]).await?;
         let finished = match overwrites {
@@ -73,7 +73,7 @@ fn add_file(dir: PathBuf, keys: u32, overwrites: u8) -> anyhow::Result<SortedFil
         println!("{} may leave memory while others are measured (`ulimit -l`)", path.display());
     }
     map.populate_for_long(0..map.len())?; // as a shard does where its files fit the memory for them
-    let run = SortedFile::open(map, &path)?;
+    let run = FileReader::open(map, &path)?;
     let expected = if overwrites == 0 { keys as usize } else { overwritten(keys).count() };
     ensure!(run.summary().items == expected as u64, "all keys are in it");
     for item in run.items() {

@@ -4,13 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
-use std::rc::{Rc, Weak};
+use std::sync::{Arc, Weak};
 
 use crate::cache::lookups::{Lookups, ROUND_BYTES_MAX};
 use crate::cache::open_file::OpenFile;
 use crate::cache::pager::Bytes;
-use crate::file::block_states::COPY_WEIGHT;
-use crate::file::block_states::{BlockPlace, Decompressed};
+use crate::file::block_states::Decompressed;
+use crate::file::places::BlockPlace;
+use crate::file::places::COPY_WEIGHT;
 use crate::file::reader::Section;
 use crate::format::manifest::FileReference;
 use crate::format::name::SnapshotName;
@@ -46,7 +47,7 @@ struct CachedFile {
 
 /// What one round loads of one file.
 pub struct Load {
-    pub(crate) open: Rc<OpenFile>,
+    pub(crate) open: Arc<OpenFile>,
     /// The index comes without blocks: it says where they are.
     pub(crate) section: Option<Section>,
     pub(crate) blocks: BTreeMap<usize, BlockPlace>,
@@ -63,7 +64,7 @@ pub(crate) struct Copies {
 }
 
 impl Load {
-    pub(crate) fn new(open: Rc<OpenFile>, section: Option<Section>) -> Load {
+    pub(crate) fn new(open: Arc<OpenFile>, section: Option<Section>) -> Load {
         Load { open, section, blocks: BTreeMap::new(), is_kept: true, copies: RefCell::default() }
     }
 
@@ -115,18 +116,18 @@ impl BlockCache {
     }
 
     /// A file that is open already. Checkpoints of a group share their older files.
-    pub(crate) fn find(&self, reference: &FileReference) -> Option<Rc<OpenFile>> {
+    pub(crate) fn find(&self, reference: &FileReference) -> Option<Arc<OpenFile>> {
         self.files.borrow().get(&reference.name)?.open.upgrade()
     }
 
     /// Adds a file, unless another job has opened it meanwhile. With `needs_scrub` its missing blocks are loaded in the background.
-    pub(crate) fn add(&self, open: OpenFile, needs_scrub: bool) -> Rc<OpenFile> {
+    pub(crate) fn add(&self, open: OpenFile, needs_scrub: bool) -> Arc<OpenFile> {
         if let Some(known) = self.find(&open.reference) {
             return known;
         }
-        let (needs_scrub, open) = (needs_scrub && !open.is_resident(), Rc::new(open));
+        let (needs_scrub, open) = (needs_scrub && !open.is_resident(), Arc::new(open));
         let scrubbed_to = Cell::new(if needs_scrub { 0 } else { usize::MAX });
-        let file = CachedFile { open: Rc::downgrade(&open), scrubbed_to, was_read: Cell::new(false) };
+        let file = CachedFile { open: Arc::downgrade(&open), scrubbed_to, was_read: Cell::new(false) };
         self.files.borrow_mut().insert(open.reference.name, file);
         self.is_scrubbed.set(self.is_scrubbed() && !needs_scrub);
         self.lookups.set_may_miss(self.lookups.may_miss() || !open.is_resident());
@@ -136,7 +137,7 @@ impl BlockCache {
         open
     }
 
-    fn all(&self) -> Vec<Rc<OpenFile>> {
+    fn all(&self) -> Vec<Arc<OpenFile>> {
         self.files.borrow().values().filter_map(|file| file.open.upgrade()).collect()
     }
 
@@ -178,7 +179,7 @@ impl BlockCache {
                 self.lookups.set_may_miss(true);
                 self.evicted
                     .borrow_mut()
-                    .extend((!ranges.is_empty()).then(|| (Rc::downgrade(&open), ranges)));
+                    .extend((!ranges.is_empty()).then(|| (Arc::downgrade(&open), ranges)));
             }
             self.hand.set((next.is_some() || surplus() == 0).then_some((*name, next.unwrap_or(usize::MAX))));
         }
@@ -227,7 +228,7 @@ impl BlockCache {
     }
 
     /// Files of the same group whose indexes are missing too, the newest first.
-    fn further_indexes(&self, missed: &OpenFile) -> Vec<Rc<OpenFile>> {
+    fn further_indexes(&self, missed: &OpenFile) -> Vec<Arc<OpenFile>> {
         let (group, mut bytes) = (missed.reference.name.group, 0);
         let files = self
             .all()
@@ -311,7 +312,7 @@ impl BlockCache {
                 .filter(|(block, place)| !place.entry.is_compressed() && !open.file.blocks.has(**block));
             self.evicted
                 .borrow_mut()
-                .push((Rc::downgrade(open), unused.map(|(_, place)| place.range()).collect()));
+                .push((Arc::downgrade(open), unused.map(|(_, place)| place.range()).collect()));
             file.scrubbed_to.set(blocks.last_key_value().map_or(0, |(block, _)| block + 1));
         }
     }

@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::panic::{set_hook, take_hook};
-use std::rc::{Rc, Weak};
-use std::sync::Once;
+use std::rc::Rc;
+use std::sync::{Arc, Once, Weak};
 
 use super::open_file::{Miss, OpenFile};
 use crate::error::SnapshotError;
@@ -236,6 +236,11 @@ impl Lookups {
         self.0.may_miss.set(may_miss);
     }
 
+    /// The size of the blocks that are wanted for the next round.
+    pub fn wanted_bytes(&self) -> u64 {
+        self.0.wanted_bytes.get()
+    }
+
     pub(super) fn take_wanted(&self) -> Vec<(Weak<OpenFile>, usize)> {
         self.0.wanted_bytes.set(0);
         self.0.wanted.take()
@@ -299,7 +304,7 @@ impl Lookups {
                 .flatten()
                 .flatten();
             let block_bytes = place.map_or(0, |place| place.charge()).max(BLOCK_BYTES as u64);
-            wanted.borrow_mut().push((Rc::downgrade(&open), block));
+            wanted.borrow_mut().push((Arc::downgrade(&open), block));
             wanted_bytes.set(wanted_bytes.get() + block_bytes);
             missed_bytes.set(missed_bytes.get() + block_bytes);
             bytes = bytes

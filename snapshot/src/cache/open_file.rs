@@ -1,13 +1,13 @@
 //! A sorted file that machines read from.
 
 use std::fmt;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use raft::Index;
 
 use super::pager::Bytes;
 use crate::error::SnapshotError;
-use crate::file::block_states::COPY_WEIGHT;
+use crate::file::places::COPY_WEIGHT;
 use crate::file::reader::{Section, SortedFile};
 use crate::folder::Guard;
 use crate::format::manifest::FileReference;
@@ -73,13 +73,13 @@ pub(crate) enum Miss {
     /// The file has changed since it was written.
     Damaged(SnapshotError),
     /// This block of a file is not resident.
-    NotResident(Rc<OpenFile>, usize),
+    NotResident(Arc<OpenFile>, usize),
 }
 
 impl Miss {
-    pub fn of(error: SnapshotError, open: &Rc<OpenFile>) -> Miss {
+    pub fn of(error: SnapshotError, open: &Arc<OpenFile>) -> Miss {
         match error {
-            SnapshotError::NotResident { block } => Miss::NotResident(Rc::clone(open), block),
+            SnapshotError::NotResident { block } => Miss::NotResident(Arc::clone(open), block),
             error => Miss::Damaged(error),
         }
     }

@@ -60,7 +60,6 @@ impl BlockBuilder {
         self.payload.extend_from_slice(part);
     }
 
-    /// Ends the block: hands its bytes out in pieces, adds its filter to `filter`, and is empty again.
     fn item(&self, offset: u16) -> Item<'_> {
         let (header, rest) = self.payload[usize::from(offset)..].split_at(ITEM_HEADER_BYTES);
         let [key_bytes, value_bytes] =

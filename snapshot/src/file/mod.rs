@@ -19,5 +19,9 @@ pub(crate) mod layout;
 pub(crate) mod order;
 pub(crate) mod output;
 pub(crate) mod pins;
+pub(crate) mod places;
 pub(crate) mod reader;
 pub(crate) mod stream;
+
+// The model checker builds `block_states` once more, with its own locks and atomics.
+use std::sync;

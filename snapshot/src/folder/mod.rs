@@ -4,7 +4,6 @@ pub(crate) mod limits;
 mod mutants;
 pub(crate) mod registry;
 
-use std::cell::RefCell;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -14,7 +13,7 @@ use runtime::Disk;
 
 use crate::error::SnapshotError;
 use crate::folder::limits::Limits;
-use crate::folder::registry::{FileStatus, Refused, Registry, Use};
+use crate::folder::registry::{FileStatus, Refused, Registry, SharedRegistry, Use};
 use crate::format::manifest::Manifest;
 use crate::format::manifest::{FileReference, Run};
 use crate::format::name::{SnapshotName, Stage};
@@ -35,14 +34,12 @@ pub use crate::folder::registry::Guard;
 pub struct Folder<D: Disk> {
     disk: D,
     dir: Rc<Path>,
-    registry: Rc<RefCell<Registry>>,
+    registry: SharedRegistry,
 }
 
 /// What [`Folder::open`] found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenReport {
-    /// Unfinished and superseded files that were deleted.
-    pub removed: Vec<String>,
     /// Files with names that are not a snapshot's; left alone.
     pub strangers: Vec<String>,
     /// Files that a manifest names and that are not there: their groups are recovering.
@@ -54,7 +51,7 @@ const DAMAGED_SUFFIX: &str = ".damaged";
 
 impl<D: Disk> Folder<D> {
     /// Opens the directory, which is created if need be. `live` are the manifests of the newest durable records
-    /// of all groups; every snapshot file they do not name is deleted, durably, unless a named one is missing.
+    /// of all groups; every other snapshot file is left to [`Folder::collect`], so a start does not wait for its blocks.
     ///
     /// Files are not read here: who opens a live one finds out whether it is sound.
     ///
@@ -71,15 +68,17 @@ impl<D: Disk> Folder<D> {
         disk.create_dir(dir).await.map_err(|error| failed("create", error))?;
         let mut report = OpenReport::default();
         let mut registry = Registry::new(limits);
-        for file_name in disk.list(dir).await.map_err(|error| failed("list", error))? {
+        let mut names = disk.list(dir).await.map_err(|error| failed("list", error))?;
+        names.sort_unstable(); // a complete file comes before the leftovers of its name
+        for file_name in names {
             match Stage::parse(&file_name) {
-                // A complete file and a leftover of the same name cannot both be kept in one entry.
-                Some((name, Stage::Complete)) => registry.found(name, Stage::Complete),
-                Some(_) => {
-                    runtime::mark!("snapshot.open.partial");
+                Some((name, _)) if registry.has(name) => {
                     let path = dir.join(&file_name);
                     disk.remove(&path).await.map_err(|error| SnapshotError::io(&path, "remove", error))?;
-                    report.removed.push(file_name);
+                }
+                Some((name, stage)) => {
+                    runtime::mark!("snapshot.open.partial", stage != Stage::Complete);
+                    registry.found(name, stage);
                 }
                 None => report.strangers.push(file_name),
             }
@@ -88,15 +87,8 @@ impl<D: Disk> Folder<D> {
             report.missing.extend(registry.publish(manifest));
             runtime::mark!("snapshot.open.live");
         }
-        let folder = Folder { disk, dir: Rc::from(dir), registry: Rc::new(RefCell::new(registry)) };
-        // If named files are missing, the log may be older than the folder, and the unnamed ones all that is left.
-        let unnamed = if report.missing.is_empty() { folder.remove_garbage().await? } else { Vec::new() };
-        runtime::mark!("snapshot.open.unnamed", !unnamed.is_empty());
-        report.removed.extend(unnamed);
-        if !report.removed.is_empty() {
-            folder.sync_dir().await?;
-            tracing::info!(dir = %dir.display(), files = report.removed.len(), "removed unnamed snapshot files");
-        }
+        runtime::mark!("snapshot.open.unnamed", !registry.unnamed().is_empty());
+        let folder = Folder { disk, dir: Rc::from(dir), registry: registry.shared() };
         if !report.strangers.is_empty() {
             tracing::warn!(dir = %dir.display(), files = ?report.strangers, "files that are not snapshots");
         }
@@ -136,8 +128,8 @@ impl<D: Disk> Folder<D> {
     }
 
     fn allocate(&self, group: GroupId, id: EntryId, usage: Use) -> Result<Slot<D>, Refused> {
-        let name = self.registry.borrow_mut().allocate(group, id, usage)?;
-        let guard = Guard::of_counted(Rc::clone(&self.registry), name, usage);
+        let name = self.registry.lock().allocate(group, id, usage)?;
+        let guard = Guard::of_counted(self.registry.clone(), name, usage);
         Ok(Slot { disk: self.disk.clone(), dir: Rc::clone(&self.dir), guard })
     }
 
@@ -152,8 +144,8 @@ impl<D: Disk> Folder<D> {
     /// For `Building` and `Receiving`, which begin with a slot.
     pub fn hold(&self, name: SnapshotName, usage: Use) -> Result<Guard, Refused> {
         assert!(!matches!(usage, Use::Building | Use::Receiving), "{usage:?} begins with a slot");
-        self.registry.borrow_mut().hold(name, usage)?;
-        Ok(Guard::of_counted(Rc::clone(&self.registry), name, usage))
+        self.registry.lock().hold(name, usage)?;
+        Ok(Guard::of_counted(self.registry.clone(), name, usage))
     }
 
     /// Makes `manifest` the state of its group: called once the log record with it is durable. The files it does
@@ -163,13 +155,13 @@ impl<D: Disk> Folder<D> {
     ///
     /// When a run is not complete: the record named what is not durable.
     pub fn publish(&self, manifest: &Manifest) {
-        let missing = self.registry.borrow_mut().publish(manifest);
+        let missing = self.registry.lock().publish(manifest);
         assert!(missing.is_empty(), "published before it was complete: {missing:?}");
     }
 
     /// Makes all files of a removed group garbage: called once the log's record of the removal is durable.
     pub fn forget(&self, group: GroupId) {
-        self.registry.borrow_mut().retire(group);
+        self.registry.lock().retire(group);
     }
 
     /// Gives a damaged file another name, durably: the next start finds that it is missing, and what it held comes from a peer. It
@@ -190,21 +182,21 @@ impl<D: Disk> Folder<D> {
 
     /// The published state of a group.
     pub fn manifest(&self, group: GroupId) -> Option<Manifest> {
-        self.registry.borrow().manifest(group).cloned()
+        self.registry.lock().manifest(group).cloned()
     }
 
     /// What the files of all published states take, in bytes.
     pub fn live_bytes(&self) -> u64 {
-        self.registry.borrow().manifests().map(Manifest::bytes).sum()
+        self.registry.lock().manifests().map(Manifest::bytes).sum()
     }
 
     pub(crate) fn has(&self, name: SnapshotName) -> bool {
-        self.registry.borrow().has(name)
+        self.registry.lock().has(name)
     }
 
     /// The same without compression.
     pub fn plain_bytes(&self) -> u64 {
-        self.registry.borrow().manifests().map(Manifest::plain_bytes).fold(0, u64::saturating_add)
+        self.registry.lock().manifests().map(Manifest::plain_bytes).fold(0, u64::saturating_add)
     }
 
     /// The files of some runs, each with its path.
@@ -222,12 +214,17 @@ impl<D: Disk> Folder<D> {
 
     /// All files, by name.
     pub fn status(&self) -> Vec<FileStatus> {
-        self.registry.borrow().status()
+        self.registry.lock().status()
+    }
+
+    /// The complete files that were outside all checkpoints at the start.
+    pub fn unnamed(&self) -> Vec<SnapshotName> {
+        self.registry.lock().unnamed()
     }
 
     /// Whether [`Folder::collect`] has work, and is not under way.
     pub fn has_garbage(&self) -> bool {
-        self.registry.borrow().has_garbage()
+        self.registry.lock().has_garbage()
     }
 
     /// Deletes what is neither live nor used. To be called in the background after `publish` and after a guard
@@ -238,25 +235,25 @@ impl<D: Disk> Folder<D> {
     /// `Io`; the file stays garbage and the next call tries again.
     pub async fn collect(&self) -> Result<usize, SnapshotError> {
         let removed = self.remove_garbage().await?;
-        if !removed.is_empty() {
+        if removed > 0 {
             self.sync_dir().await?;
         }
-        Ok(removed.len())
+        Ok(removed)
     }
 
-    async fn remove_garbage(&self) -> Result<Vec<String>, SnapshotError> {
-        let mut removed = Vec::new();
+    async fn remove_garbage(&self) -> Result<usize, SnapshotError> {
+        let mut removed = 0;
         loop {
-            let garbage = self.registry.borrow_mut().take_garbage();
+            let garbage = self.registry.lock().take_garbage();
             let Some((name, stage)) = garbage else { return Ok(removed) };
             let file_name = stage.file_name(name);
             let path = self.dir.join(&file_name);
             let outcome = self.disk.remove(&path).await;
             // Not found: a slot whose file was never created.
             let absent = outcome.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-            self.registry.borrow_mut().removed(name, outcome.is_ok() || absent);
+            self.registry.lock().removed(name, outcome.is_ok() || absent);
             match outcome {
-                Ok(()) => removed.push(file_name),
+                Ok(()) => removed += 1,
                 Err(_) if absent => {}
                 Err(error) => return Err(SnapshotError::io(&path, "remove", error)),
             }
@@ -284,7 +281,7 @@ impl<D: Disk> Slot<D> {
         Slot {
             disk: disk.clone(),
             dir: dir.into(),
-            guard: Guard::of_counted(Rc::new(registry.into()), name, Use::Building),
+            guard: Guard::of_counted(registry.shared(), name, Use::Building),
         }
     }
 

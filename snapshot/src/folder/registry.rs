@@ -1,9 +1,8 @@
 //! Who uses which file, in memory.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::{EntryId, GroupId, Index, Term};
 
@@ -71,22 +70,43 @@ struct Entry {
     uses: BTreeMap<Use, usize>,
 }
 
-/// Shared by the store and its guards, all on one thread.
+/// The registry of a folder and its guards. A guard may be dropped on any thread, and no request takes the lock.
+#[derive(Clone)]
+pub(crate) struct SharedRegistry(Arc<Mutex<Registry>>);
+
+impl SharedRegistry {
+    pub fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The files of a folder.
 #[derive(Debug)]
 pub(crate) struct Registry {
     files: BTreeMap<SnapshotName, Entry>,
     manifests: BTreeMap<GroupId, Manifest>,
+    /// The complete files that the start has found, and that no record has named since.
+    unnamed: BTreeSet<SnapshotName>,
     limits: Limits,
 }
 
 impl Registry {
     pub fn new(limits: Limits) -> Registry {
-        Registry { files: BTreeMap::new(), manifests: BTreeMap::new(), limits }
+        Registry { files: BTreeMap::new(), manifests: BTreeMap::new(), unnamed: BTreeSet::new(), limits }
+    }
+
+    pub fn shared(self) -> SharedRegistry {
+        SharedRegistry(Arc::new(self.into()))
     }
 
     /// Notes a file found at start.
     pub fn found(&mut self, name: SnapshotName, stage: Stage) {
+        self.unnamed.extend((stage == Stage::Complete).then_some(name));
         self.files.insert(name, Entry { stage, live: false, leaving: false, uses: BTreeMap::new() });
+    }
+
+    pub fn unnamed(&self) -> Vec<SnapshotName> {
+        self.unnamed.iter().copied().collect()
     }
 
     /// Names a new file, after all others of its group and entry.
@@ -156,6 +176,7 @@ impl Registry {
         self.retire(manifest.group);
         let mut missing = Vec::new();
         for run in manifest.files() {
+            self.unnamed.remove(&run.name);
             match self.files.get_mut(&run.name) {
                 Some(entry) if entry.stage == Stage::Complete && !entry.leaving => entry.live = true,
                 _ => missing.push(run.name),
@@ -224,14 +245,14 @@ impl Registry {
 
 /// One use of a file: while it lives, the file does.
 pub struct Guard {
-    registry: Rc<RefCell<Registry>>,
+    registry: SharedRegistry,
     name: SnapshotName,
     usage: Use,
 }
 
 impl Guard {
     /// Wraps a use that was counted in the registry.
-    pub(crate) fn of_counted(registry: Rc<RefCell<Registry>>, name: SnapshotName, usage: Use) -> Guard {
+    pub(crate) fn of_counted(registry: SharedRegistry, name: SnapshotName, usage: Use) -> Guard {
         Guard { registry, name, usage }
     }
 
@@ -246,13 +267,13 @@ impl Guard {
     }
 
     pub(crate) fn completed(&self) {
-        self.registry.borrow_mut().completed(self.name);
+        self.registry.lock().completed(self.name);
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.registry.borrow_mut().release(self.name, self.usage);
+        self.registry.lock().release(self.name, self.usage);
     }
 }
 

@@ -1,6 +1,5 @@
 //! How a store follows its checkpoints: it opens one, hands its memtable to the next flush, and tidies up afterwards.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::image::Image;
@@ -88,7 +87,7 @@ impl Store {
         self.settle();
         assert!(self.immutable.is_none(), "a second image was asked for before the first was dropped");
         self.is_fresh = false;
-        let table = Rc::new(std::mem::take(&mut self.memtable));
+        let table = Arc::new(self.memtable.take());
         let (is_whole, has_tombstones) =
             (std::mem::take(&mut self.is_whole), std::mem::take(&mut self.has_tombstones));
         let (tombstones, bytes) =
@@ -97,7 +96,7 @@ impl Store {
         let index = tombstones.newest();
         self.flushing_ranges = Some(Arc::clone(&tombstones));
         self.immutable = Some(Immutable {
-            table: Rc::clone(&table),
+            table: Arc::clone(&table),
             index,
             is_whole,
             has_tombstones,
@@ -176,7 +175,7 @@ impl Store {
 
     /// What [`maintain`](Self::maintain) has to do.
     pub fn maintenance(&self) -> Maintenance {
-        let is_unread = self.cleared.as_ref().is_some_and(|table| Rc::strong_count(table) == 1);
+        let is_unread = self.cleared.as_ref().is_some_and(|table| Arc::strong_count(table) == 1);
         if is_unread || !self.garbage.is_empty() || self.can_move() || self.rows.is_too_large() {
             Maintenance::Due
         } else if self.rows.is_filling() {
@@ -188,7 +187,7 @@ impl Store {
 
     /// One slice of background work: a segment of items is freed, moved or evicted, or `budget_bytes` of rows are filled.
     pub fn maintain(&mut self, budget_bytes: usize) -> Progress {
-        if let Some(table) = self.cleared.as_mut().and_then(Rc::get_mut) {
+        if let Some(table) = self.cleared.as_mut().and_then(Arc::get_mut) {
             self.garbage.extend(table.take_all());
             self.cleared = None;
         }
@@ -215,13 +214,13 @@ impl Store {
     fn can_move(&self) -> bool {
         let immutable = self.immutable.as_ref();
         immutable
-            .is_some_and(|immutable| immutable.is_kept.is_some() && Rc::strong_count(&immutable.table) == 1)
+            .is_some_and(|immutable| immutable.is_kept.is_some() && Arc::strong_count(&immutable.table) == 1)
     }
 
     /// Moves a segment of the immutable memtable: down to the rows, or up again after a flush that failed.
     fn move_segment(&mut self) {
         let Store { immutable: Some(immutable), memtable, rows, garbage, .. } = self else { return };
-        let table = Rc::get_mut(&mut immutable.table).expect("the flush has dropped its image");
+        let table = Arc::get_mut(&mut immutable.table).expect("the flush has dropped its image");
         let is_kept = immutable.is_kept == Some(true);
         if is_kept && rows.passes_over(table) {
             garbage.extend(table.take_all());

@@ -1,7 +1,6 @@
 //! An immutable memtable on its way into a file.
 
 use std::ops::Bound;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::memtable::Memtable;
@@ -13,7 +12,7 @@ const PART_BYTES_MAX: usize = 64 * 1024;
 
 /// An immutable memtable, and how far it is written.
 pub(super) struct Image {
-    table: Rc<Memtable>,
+    table: Arc<Memtable>,
     tombstones: Arc<RangeTombstones>,
     /// What it weighs in the plan of a compaction.
     bytes: u64,
@@ -27,7 +26,7 @@ pub(super) struct Image {
 
 impl Image {
     pub(super) fn new(
-        table: Rc<Memtable>,
+        table: Arc<Memtable>,
         tombstones: Arc<RangeTombstones>,
         bytes: u64,
         is_whole: bool,
@@ -56,7 +55,7 @@ fn write_parts(
 
 impl Frozen for Image {
     fn write(&mut self, sink: &mut dyn SaveSink, budget_bytes: usize) -> Progress {
-        let table = Rc::clone(&self.table);
+        let table = Arc::clone(&self.table);
         let mut left = budget_bytes.max(1);
         let from = match (&self.key, self.offset) {
             (None, _) => Bound::Unbounded,
@@ -64,7 +63,7 @@ impl Frozen for Image {
             (Some(key), None) => Bound::Excluded(key.as_slice()),
         };
         let mut last = None;
-        for item in table.range((from, Bound::Unbounded)) {
+        for item in table.walk(from, Bound::Unbounded, false) {
             if left == 0 {
                 self.key = last.map(<[u8]>::to_vec);
                 return Progress::More;

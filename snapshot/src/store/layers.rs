@@ -2,14 +2,13 @@
 
 use std::ops::Bound::Included;
 use std::ops::Bound::Unbounded;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use foldhash::fast::SeedableRandomState;
 use raft::Index;
 
 use super::item::{Item, Parts, ValueMut};
-use super::memtable::{Memtable, Sought, Spot, Spots};
+use super::memtable::{Memtable, Partitioning, Sought, Spot, Spots};
 use super::rows::Rows;
 use super::saved::Saved;
 use super::segment::Segment;
@@ -53,13 +52,13 @@ pub struct Store {
     /// Items that are gone, and are freed slice by slice.
     pub(super) garbage: Vec<Segment>,
     /// A cleared immutable memtable that a flush may still read.
-    pub(super) cleared: Option<Rc<Memtable>>,
+    pub(super) cleared: Option<Arc<Memtable>>,
 }
 
 /// A memtable that is being flushed, or whose items are moving to another layer after that.
 #[derive(Debug)]
 pub(super) struct Immutable {
-    pub(super) table: Rc<Memtable>,
+    pub(super) table: Arc<Memtable>,
     /// Later range tombstones than this one hide its keys.
     pub(super) index: Index,
     pub(super) is_whole: bool,
@@ -91,6 +90,13 @@ impl Store {
             garbage: Vec::new(),
             cleared: None,
         }
+    }
+
+    /// The same with 64 partitions.
+    pub fn partitioned(rows_bytes_max: u64, partitioning: Partitioning) -> Store {
+        let mut store = Store::new(rows_bytes_max);
+        [store.memtable, store.rows.table] = [Some(partitioning); 2].map(Memtable::new);
+        store
     }
 
     /// Changes the memory for rows. Rows that are too many go with the next flush.
@@ -222,8 +228,8 @@ impl Store {
             return None;
         }
         let item = self.memtable.nth(from, count)?;
-        let row = self.rows.table.range((Included(from), Included(item.key()))).next();
-        row.is_none().then_some((item.key(), item.value()?))
+        let row = self.rows.table.walk(Included(from), Included(item.key()), false).next();
+        row.is_none_or(|row| row.key() > item.key()).then_some((item.key(), item.value()?))
     }
 
     /// The keys of a range with their values, ascending or `descending`.

@@ -16,5 +16,5 @@ pub use changes::Changes;
 pub use checkpoint::Maintenance;
 pub use item::{Parts, ValueMut};
 pub use layers::{Seen, Store};
-pub use memtable::{Spot, Spots};
+pub use memtable::{PARTITIONS, Partitioning, Spot, Spots};
 pub use walk::{Ends, Items};

@@ -49,7 +49,9 @@ impl Rows {
 
     /// Empties the layer, and answers its table.
     pub(super) fn clear(&mut self) -> Memtable {
-        std::mem::replace(self, Rows::new(self.bytes_max)).table
+        let table = self.table.take();
+        *self = Rows { table: self.table.take(), ..Rows::new(self.bytes_max) };
+        table
     }
 
     /// The value of a key that exists.

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use raft::Index;
 
@@ -36,24 +36,31 @@ pub(super) type Found<'a> = Option<(&'a [u8], Index)>;
 /// hears of that.
 #[derive(Clone, Debug)]
 pub struct Saved {
-    version: Rc<Version>,
+    version: Arc<Version>,
     pub(super) lookups: Lookups,
     pins: Pins,
 }
 
-/// The open files of one checkpoint.
+/// The open files of one checkpoint. Threads share it, and none of its files is deleted while it lives.
 #[derive(Debug)]
-struct Version {
+pub struct Version {
     /// Newest first. The files of a run follow each other by their keys.
-    runs: Vec<Vec<Rc<OpenFile>>>,
+    runs: Vec<Vec<Arc<OpenFile>>>,
     /// For each run, the prefixes of the first keys of its files.
     prefixes: Vec<Vec<u64>>,
     items: u64,
     plain_bytes: u64,
 }
 
+impl Version {
+    /// A reader for the calling thread, which loads missing blocks itself.
+    pub fn reader(self: Arc<Version>) -> Saved {
+        Saved { version: self, lookups: Lookups::default(), pins: Pins::default() }
+    }
+}
+
 impl Saved {
-    pub(crate) fn new(files: Vec<Rc<OpenFile>>, lookups: Lookups) -> Saved {
+    pub(crate) fn new(files: Vec<Arc<OpenFile>>, lookups: Lookups) -> Saved {
         let runs: Vec<Vec<_>> = files
             .chunk_by(|one, next| one.file.summary().precedes(next.file.summary()))
             .map(<[_]>::to_vec)
@@ -67,19 +74,25 @@ impl Saved {
             items: files.iter().map(|open| open.file.summary().items).fold(0, u64::saturating_add),
             plain_bytes: files.iter().map(|open| open.reference.plain_bytes).fold(0, u64::saturating_add),
         };
-        Saved { version: Rc::new(version), lookups, pins: Pins::default() }
+        Saved { version: Arc::new(version), lookups, pins: Pins::default() }
     }
 
     /// Newest first.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &Rc<OpenFile>> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<OpenFile>> {
         self.version.runs.iter().flatten()
+    }
+
+    /// Its files, for another thread.
+    #[doc(hidden)]
+    pub fn version(&self) -> Arc<Version> {
+        Arc::clone(&self.version)
     }
 
     /// The files that may have keys of a span.
     pub(super) fn files_within<'a>(
         &'a self,
         (start, end): Span<'a>,
-    ) -> impl Iterator<Item = &'a Rc<OpenFile>> {
+    ) -> impl Iterator<Item = &'a Arc<OpenFile>> {
         self.version.runs.iter().flat_map(move |run| {
             run[run.partition_point(|open| open.last_key() < start)..]
                 .iter()
@@ -102,7 +115,7 @@ impl Saved {
     pub fn mapped(files: &[(PathBuf, FileReference)], check: CheckEntry) -> Result<Saved, SnapshotError> {
         let open = |(path, reference): &(PathBuf, FileReference)| {
             let bytes = Bytes::open(path, 0).map_err(|error| SnapshotError::io(path, "read", error))?;
-            Ok(Rc::new(OpenFile {
+            Ok(Arc::new(OpenFile {
                 file: SortedFile::open(bytes, path)?,
                 reference: *reference,
                 check,

@@ -2,8 +2,10 @@
 //!
 //! A hash table of the items themselves is half empty after each split, and takes twice the memory.
 
-use std::cell::{Cell, OnceCell};
 use std::hint::black_box;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::item::Item;
 use crate::file::hash::prefix;
@@ -36,7 +38,7 @@ pub(super) struct Segment {
     bytes: u64,
     /// Some of its items may be tombstones.
     pub(super) has_tombstones: bool,
-    order: OnceCell<Order>,
+    order: OnceLock<Order>,
 }
 
 #[derive(Debug)]
@@ -44,7 +46,7 @@ struct Order {
     /// Ascending by key.
     slots: Vec<Ranked>,
     /// Keys that came or went since the last walk.
-    changes: Cell<u16>,
+    changes: AtomicU16,
 }
 
 /// A slot below the first bits of its key, so that a search in the order reads few items.
@@ -98,7 +100,7 @@ impl Segment {
             free_slots: Vec::new(),
             bytes: 0,
             has_tombstones: false,
-            order: OnceCell::new(),
+            order: OnceLock::new(),
         };
         items.for_each(|(hash, item)| segment.insert(hash, item));
         segment
@@ -248,9 +250,9 @@ impl Segment {
             slots.sort_unstable_by(|a, b| {
                 a.first_bits().cmp(&b.first_bits()).then_with(|| key(a).cmp(key(b)))
             });
-            Order { slots, changes: Cell::new(0) }
+            Order { slots, changes: AtomicU16::new(0) }
         });
-        order.changes.set(0);
+        order.changes.store(0, Relaxed);
         &order.slots
     }
 
@@ -268,12 +270,11 @@ impl Segment {
 
     /// A key comes or goes: `change` gets the order and the key's rank, unless the order is given up.
     fn reorder(&mut self, key: &[u8], change: impl FnOnce(&mut Vec<Ranked>, usize)) {
-        if let Some(mut order) = self.order.take().filter(|order| order.changes.get() < ORDERED_MAX) {
-            let rank = self.rank(&order.slots, key);
-            change(&mut order.slots, rank);
-            *order.changes.get_mut() += 1;
-            self.order = order.into();
-        }
+        let Some(order) = self.order.get() else { return };
+        let rank = (order.changes.load(Relaxed) < ORDERED_MAX).then(|| self.rank(&order.slots, key));
+        let Some((order, rank)) = self.order.get_mut().zip(rank) else { return self.forget_order() };
+        change(&mut order.slots, rank);
+        *order.changes.get_mut() += 1;
     }
 
     /// Frees the order, which no walk is expected to need.

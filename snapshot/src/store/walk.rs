@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use raft::Index;
 
@@ -58,14 +58,14 @@ pub(super) enum Source<'a> {
     Changes(&'a BTreeMap<Vec<u8>, Vec<u8>>),
     Memtable(&'a Memtable),
     /// Files that follow each other by their keys.
-    Run(&'a [Rc<OpenFile>], Reader<'a>),
+    Run(&'a [Arc<OpenFile>], Reader<'a>),
 }
 
 enum Cursor<'a> {
     Changes(btree_map::Range<'a, Vec<u8>, Vec<u8>>),
-    Memtable(memtable::Range<'a>),
-    Up(FileItems<'a, Bytes>, &'a Rc<OpenFile>),
-    Down(FileItemsBack<'a, Bytes>, &'a Rc<OpenFile>),
+    Memtable(memtable::Cursor<'a>),
+    Up(FileItems<'a, Bytes>, &'a Arc<OpenFile>),
+    Down(FileItemsBack<'a, Bytes>, &'a Arc<OpenFile>),
 }
 
 impl<'a> Source<'a> {
@@ -79,11 +79,17 @@ impl<'a> Source<'a> {
     }
 
     /// A cursor from `first` on. A run then keeps only the files beyond that of the cursor, and that one.
-    fn seek(&mut self, first: Bound<&[u8]>, way: Way) -> Result<Cursor<'a>, Miss> {
+    fn seek(
+        &mut self,
+        first: Bound<&[u8]>,
+        &Course { ref last, way, .. }: &Course<'_>,
+    ) -> Result<Cursor<'a>, Miss> {
         let ends = if way == Way::Down { (Unbounded, first) } else { (first, Unbounded) };
         match self {
             Source::Changes(changes) => Ok(Cursor::Changes(changes.range::<[u8], _>(ends))),
-            Source::Memtable(table) => Ok(Cursor::Memtable(table.range(ends))),
+            Source::Memtable(table) => {
+                Ok(Cursor::Memtable(table.walk(first, last.as_ref().map(Vec::as_slice), way == Way::Down)))
+            }
             Source::Run(run, reader) => match way {
                 Way::Up(detail) => {
                     let start = start_of(first);
@@ -122,8 +128,7 @@ impl<'a> Cursor<'a> {
                 return Ok(next.map(|(key, value)| (&key[..], &value[..])));
             }
             Cursor::Memtable(items) => {
-                let next = if descending { items.next_back() } else { items.next() };
-                return Ok(next.map(|item| (item.key(), item.value().unwrap_or(DELETED))));
+                return Ok(items.next().map(|item| (item.key(), item.value().unwrap_or(DELETED))));
             }
             Cursor::Up(items, open) => (items.next(), open),
             Cursor::Down(items, open) => (items.next(), open),
@@ -186,7 +191,7 @@ impl<'a> Course<'a> {
                     .map(Included),
             };
             let Some(behind) = behind else { return Ok(()) };
-            layer.cursor = layer.source.seek(behind, self.way)?;
+            layer.cursor = layer.source.seek(behind, self)?;
         }
     }
 
@@ -242,7 +247,7 @@ impl<'a> Items<'a> {
         let course = Course { last: last.map(<[u8]>::to_vec), way, tombstones };
         let (mut layers, mut misses) = (Vec::new(), Vec::new());
         for (mut source, index) in sources {
-            let layer = source.seek(first, way).and_then(|cursor| {
+            let layer = source.seek(first, &course).and_then(|cursor| {
                 let mut layer = Layer { source, index, cursor, next: None };
                 course.advance(&mut layer).map(|()| layer)
             });

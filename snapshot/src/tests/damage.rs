@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::{Items, file_of, mixed_items};
 use crate::tests::fake_disk::{FakeDisk, run};
-use crate::{CHUNK_BYTES, FileStream, PAGE_BYTES, SnapshotError, SortedFile};
+use crate::{CHUNK_BYTES, FileReader, FileStream, PAGE_BYTES, SnapshotError};
 
 fn small_items() -> Items {
     (0..40u8).map(|number| (vec![number], vec![number; 300])).collect()
@@ -20,7 +20,7 @@ fn verify(bytes: &[u8]) -> Result<(), SnapshotError> {
 
 /// Uses what is there without verifying all of it; must not panic.
 fn use_it(bytes: &[u8]) -> bool {
-    let Ok(run) = SortedFile::open(bytes, Path::new("f.run")) else { return false };
+    let Ok(run) = FileReader::open(bytes, Path::new("f.run")) else { return false };
     let sound = run.items().all(|item| item.is_ok());
     sound & run.get(&[20]).is_ok()
 }
@@ -55,7 +55,7 @@ fn damage_is_named_by_file_and_offset() {
 
     let mut damaged = bytes.clone();
     damaged[5_000] ^= 1;
-    let run = SortedFile::open(&damaged[..], Path::new("f.run")).unwrap();
+    let run = FileReader::open(&damaged[..], Path::new("f.run")).unwrap();
     let error = run.items().next().unwrap().unwrap_err().to_string();
     assert_eq!(error, "f.run: corrupt at byte 4096: the block's checksum does not match");
     assert_eq!(run.items().count(), 1, "an iteration ends with its first error");
@@ -66,11 +66,11 @@ fn damage_is_named_by_file_and_offset() {
 fn cut_and_extended_files_are_found_when_opened() {
     let bytes = file_of(&small_items());
     for end in (0..bytes.len()).step_by(512).chain([1, 63, 64, 127, bytes.len() - 1]) {
-        assert!(SortedFile::open(&bytes[..end], Path::new("f.run")).is_err(), "cut at {end}");
+        assert!(FileReader::open(&bytes[..end], Path::new("f.run")).is_err(), "cut at {end}");
         assert!(verify(&bytes[..end]).is_err(), "cut at {end}");
     }
     let extended = [&bytes[..], &[0; PAGE_BYTES]].concat();
-    assert!(SortedFile::open(&extended[..], Path::new("f.run")).is_err());
+    assert!(FileReader::open(&extended[..], Path::new("f.run")).is_err());
     for page in 0..bytes.len() / PAGE_BYTES {
         let mut torn = bytes.clone();
         torn[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
@@ -164,7 +164,7 @@ impl Forged {
         sum(table, 0..table);
         sum(footer + 108, table..footer);
         reseal(&mut self.bytes);
-        let in_place = SortedFile::open(&self.bytes[..], Path::new("f.run"))
+        let in_place = FileReader::open(&self.bytes[..], Path::new("f.run"))
             .and_then(|file| file.check_blocks())
             .unwrap_err()
             .to_string();

@@ -7,11 +7,11 @@ use proptest::prelude::*;
 use super::{DIR, GROUP, Items, build, file_of, id, mixed_items, open, push, spec};
 use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
-    Builder, FileStream, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, SnapshotError, SortedFile,
+    Builder, FileReader, FileStream, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, SnapshotError,
     VALUE_BYTES_MAX,
 };
 
-fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &SortedFile<B>) -> Items {
+fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &FileReader<B>) -> Items {
     run.items().map(|item| item.unwrap()).map(|item| (item.key.to_vec(), item.value.to_vec())).collect()
 }
 
@@ -34,7 +34,7 @@ fn all_kinds_of_items_come_back() {
     let finished = run(build(&folder, id(42), &items)).unwrap();
     let path = folder.path(finished.reference.name);
 
-    let in_place = SortedFile::open(disk.bytes(&path), &path).unwrap();
+    let in_place = FileReader::open(disk.bytes(&path), &path).unwrap();
     in_place.expect(&finished.reference).unwrap();
     in_place.check_blocks().unwrap();
     assert_eq!(read_all(&in_place), items);
@@ -68,7 +68,7 @@ fn all_kinds_of_items_come_back() {
 fn an_empty_file_is_a_file() {
     let bytes = file_of(&Items::new());
     assert_eq!(bytes.len(), 2 * PAGE_BYTES);
-    let run = SortedFile::open(bytes, Path::new("empty")).unwrap();
+    let run = FileReader::open(bytes, Path::new("empty")).unwrap();
     run.check_blocks().unwrap();
     assert_eq!((run.items().count(), run.get(b"").unwrap()), (0, None));
     assert_eq!((&run.summary().first_key, &run.summary().last_key), (&None, &None));
@@ -85,7 +85,7 @@ fn a_mapping_reads_like_memory() {
     map.populate(whole.clone()).unwrap();
     assert!(map.populate(whole.start..whole.end + (1 << 20)).is_err());
     map.populate_for_long(whole).unwrap();
-    let run = SortedFile::open(map, &path).unwrap();
+    let run = FileReader::open(map, &path).unwrap();
     run.check_blocks().unwrap();
     assert_eq!(read_all(&run), items);
 }
@@ -117,7 +117,7 @@ fn what_is_kept_stays_in_memory_until_some_of_it_is_evicted() {
     assert_eq!(kept_kib(&path), map.len() / 1024, "not a whole page");
     map.give_back(0..PAGE_BYTES);
     assert_eq!(kept_kib(&path), 0);
-    SortedFile::open(map, &path).unwrap().check_blocks().unwrap();
+    FileReader::open(map, &path).unwrap().check_blocks().unwrap();
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn values_come_in_parts_as_well() {
     });
     let bytes = disk.bytes(&folder.path(finished.reference.name));
     assert!(bytes[..] == whole[..], "the file does not tell which way its items came");
-    SortedFile::open(bytes, Path::new("p")).unwrap().check_blocks().unwrap();
+    FileReader::open(bytes, Path::new("p")).unwrap().check_blocks().unwrap();
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn items_that_do_not_belong_are_refused_and_change_nothing() {
     let largest = vec![7; VALUE_BYTES_MAX];
     assert_eq!(builder.push(&long[1..], &largest), Ok(Room::Flush));
     let finished = run(builder.finish()).unwrap();
-    let run = SortedFile::open(disk.bytes(&folder.path(finished.reference.name)), Path::new("x")).unwrap();
+    let run = FileReader::open(disk.bytes(&folder.path(finished.reference.name)), Path::new("x")).unwrap();
     run.check_blocks().unwrap();
     assert_eq!(read_all(&run), [&items[..], &[(long[1..].to_vec(), largest)]].concat());
 }
@@ -214,7 +214,7 @@ proptest! {
     /// Whatever is pushed in order comes back in order, and lookups agree with a search through the items.
     #[test]
     fn any_items_come_back(items in any_items(), probes in prop::collection::vec(prop::collection::vec(b'a'..b'e', 0..4), 8)) {
-        let run = SortedFile::open(file_of(&items), Path::new("any")).unwrap();
+        let run = FileReader::open(file_of(&items), Path::new("any")).unwrap();
         run.check_blocks().unwrap();
         prop_assert_eq!(&read_all(&run), &items);
         for key in items.iter().map(|item| &item.0).chain(&probes) {

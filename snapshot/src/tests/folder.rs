@@ -71,7 +71,7 @@ fn names_are_given_once() {
     folder.publish(&manifest(id(10), &[&first]));
     drop((first, slot));
     let (folder, report) = open(&disk, &[folder.manifest(GROUP).unwrap()]);
-    assert!(report.removed.is_empty() && report.missing.is_empty());
+    assert!(disk.removed().is_empty() && report.missing.is_empty());
     assert_eq!(folder.begin_build(GROUP, id(10)).unwrap().name().build, 1);
 }
 
@@ -105,21 +105,17 @@ fn limits_hold() {
 }
 
 #[test]
-fn only_our_leftovers_are_removed_at_start() {
+fn only_our_leftovers_are_removed_after_a_start() {
     let disk = FakeDisk::default();
-    let ours = ["g3-i1-t1-b0.run", "g3-i2-t1-b0.run.tmp", "g3-i2-t1-b1.run.part"];
+    let ours = ["g3-i1-t1-b0.run", "g3-i2-t1-b0.run.tmp", "g3-i2-t1-b1.run.part", "g3-i1-t1-b0.run.tmp"];
     for name in ours.into_iter().chain(["README", "g3.run"]) {
         disk.put(&Path::new(DIR).join(name), b"x");
     }
-    let (_, report) = open(&disk, &[]);
-    let mut removed = report.removed;
-    removed.sort();
-    assert_eq!(
-        (removed, report.strangers),
-        (ours.map(String::from).to_vec(), vec!["README".into(), "g3.run".into()])
-    );
+    let (folder, report) =
+        run(crate::Folder::open(disk.clone(), Path::new(DIR), &[], Default::default())).unwrap();
+    assert_eq!(report.strangers, ["README", "g3.run"]);
+    assert_eq!(run(folder.collect()).unwrap(), 3);
     assert_eq!(disk.names(Path::new(DIR)), ["README", "g3.run"]);
-    assert_eq!(disk.removed().len(), 3);
 }
 
 #[test]

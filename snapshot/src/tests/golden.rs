@@ -1,9 +1,9 @@
-//! The bytes of version 1 do not change.
+//! The bytes of version 1 do not change, and files of version 2 stay readable.
 
 use std::path::Path;
 
 use super::{Items, file_of};
-use crate::{Manifest, SnapshotName, SortedFile};
+use crate::{FileReader, Manifest, SnapshotName};
 
 const GOLDEN: &[u8] = include_bytes!("../../golden/v1.run");
 
@@ -48,13 +48,38 @@ fn builders_still_write_it() {
 
 #[test]
 fn readers_still_read_it() {
-    let run = SortedFile::open(GOLDEN, Path::new("v1.run")).unwrap();
+    let run = FileReader::open(GOLDEN, Path::new("v1.run")).unwrap();
     run.check_blocks().unwrap();
     let found: Items =
         run.items().map(Result::unwrap).map(|item| (item.key.into(), item.value.into())).collect();
     assert_eq!(found, items());
     assert_eq!(run.summary().membership, super::spec().membership);
     assert_eq!((run.summary().shard, &run.summary().store), (5, b"0123456789abcdef"));
+}
+
+/// A newer library may compress to other bytes, so these files are only read.
+#[test]
+fn readers_still_read_version_2() {
+    use crate::Encoding::{Lz4, Raw, Zstd};
+    for (name, encoding) in [("raw", Raw), ("lz4", Lz4), ("zstd", Zstd)] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("golden/v2-{name}.run"));
+        let items = Items::from_iter((0..20_u8).map(|number| (vec![b'k', number], vec![number + 1; 1000])));
+        if std::env::var_os("RINGRAFT_WRITE_GOLDEN").is_some() {
+            let mut group = super::group::Group::new(0, 0);
+            group.write_as(encoding);
+            items.iter().for_each(|(key, value)| group.store.put(key, (value, b""), |_| ()));
+            group.flush();
+            std::fs::write(
+                &path,
+                group.disk.bytes(&group.loader.folder.path(group.manifest().runs[0][0].name)),
+            )
+            .unwrap();
+        }
+        let file = FileReader::open(std::fs::read(&path).unwrap(), &path).unwrap();
+        file.check_blocks().unwrap();
+        assert_eq!((file.summary().encoding, file.items().count()), (encoding, items.len()));
+        assert!(items.iter().all(|(key, value)| file.get_filtered(key).unwrap() == Some(value)));
+    }
 }
 
 /// Such a file is not damaged: nothing may be healed in its place.
@@ -65,7 +90,7 @@ fn a_file_of_another_version_is_refused_as_such() {
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         let sum = crc32fast::hash(&bytes[..60]);
         bytes[60..64].copy_from_slice(&sum.to_le_bytes());
-        let error = SortedFile::open(&bytes[..], Path::new("v.run")).err().expect("it is refused");
+        let error = FileReader::open(&bytes[..], Path::new("v.run")).err().expect("it is refused");
         assert!(!error.is_corrupt(), "{error}");
         let said = format!(
             "v.run: is of version {version} of the snapshot format; this program reads up to version 2"

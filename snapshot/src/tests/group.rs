@@ -36,7 +36,7 @@ impl Group {
         Group {
             disk,
             loader,
-            store: Store::new(rows_bytes),
+            store: new_store(rows_bytes),
             index: 0,
             encoding: Encoding::Padded,
             reach: Reach::ALL,
@@ -111,7 +111,7 @@ impl Group {
         self.loader = Loader::new(self.loader.folder.clone(), Pager::Simulated, self.cache_bytes);
         let manifest = self.loader.folder.manifest(GROUP).unwrap();
         let files = run(self.loader.open(&manifest, CHECK, OpenMode { is_whole, rests: false }))?;
-        self.store = Store::new(self.rows_bytes);
+        self.store = if is_whole { Store::new(self.rows_bytes) } else { new_store(self.rows_bytes) };
         self.store.open(files.clone(), self.tombstones.clone());
         Ok(files)
     }
@@ -166,4 +166,9 @@ pub fn cold(counts: &[u32], cache_bytes: u64) -> (Group, Saved) {
 
 fn no_rest() -> Rest {
     Rc::new(|_bytes| Box::pin(async {}))
+}
+
+/// A store whose partitions take turns with a hundred keys each.
+fn new_store(rows_bytes: u64) -> Store {
+    Store::partitioned(rows_bytes, crate::Partitioning { place: |_| 7, from_items: 100 })
 }

@@ -14,6 +14,7 @@ mod group;
 mod merge;
 mod real_disk;
 mod store;
+mod threads;
 mod transfer;
 mod window;
 
@@ -45,7 +46,9 @@ pub fn spec() -> BuildSpec {
 }
 
 pub fn open(disk: &FakeDisk, live: &[Manifest]) -> (Folder<FakeDisk>, OpenReport) {
-    run(Folder::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap()
+    let (folder, report) = run(Folder::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap();
+    run(folder.collect()).unwrap();
+    (folder, report)
 }
 
 pub async fn push(builder: &mut Builder<FakeDisk>, items: &Items) -> Result<(), crate::SnapshotError> {

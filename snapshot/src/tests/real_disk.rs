@@ -6,7 +6,7 @@ use runtime::{Context, Part, RealDisk, ShardSpec, spawn_shard};
 
 use super::{GROUP, Items, id, manifest, mixed_items, spec};
 use crate::transfer::{CHUNK_BYTES_MIN, Message, Offer, Progress, Receiver, Sender, Step, TransferId};
-use crate::{Builder, FileStream, Finished, Folder, Limits, Map, Pager, Room, SortedFile, Use};
+use crate::{Builder, FileReader, FileStream, Finished, Folder, Limits, Map, Pager, Room, Use};
 
 async fn build(folder: &Folder<RealDisk>, context: &Context, items: &Items) -> Finished {
     let mut builder = Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
@@ -24,7 +24,7 @@ async fn send(
     to: &Folder<RealDisk>,
     context: &Context,
     file: &Finished,
-) -> SortedFile<Map> {
+) -> FileReader<Map> {
     let name = file.reference.name;
     let guard = from.hold(name, Use::Sending).unwrap();
     let offer = Offer { transfer: TransferId(1), chunk_bytes: CHUNK_BYTES_MIN, meta: Vec::new() };
@@ -51,7 +51,7 @@ async fn send(
     }
     let received = receiver.finish().await.unwrap();
     let path = to.path(received.reference.name);
-    let run = SortedFile::open(Map::open(&path).unwrap(), &path).unwrap();
+    let run = FileReader::open(Map::open(&path).unwrap(), &path).unwrap();
     run.expect(&received.reference).unwrap();
     run
 }
@@ -81,8 +81,8 @@ async fn live(context: Context, dir: &Path) {
     builder.flush().await.unwrap();
     drop(builder);
     let live = [manifest];
-    let (again, report) = open("from", &live).await;
-    assert_eq!(report.removed, ["g3-i43-t7-b0.run.tmp"]);
+    let (again, _) = open("from", &live).await;
+    assert_eq!(again.collect().await.unwrap(), 1);
     let path = again.path(finished.reference.name);
     let mut file = FileStream::open(&disk, &path).await.unwrap();
     file.expect(&finished.reference).unwrap();

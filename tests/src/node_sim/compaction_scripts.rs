@@ -147,3 +147,65 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     script.claim(slowed_us > Some(100 * MS), &format!("writers were slowed for {slowed_us:?} us"));
     script.end();
 }
+
+/// A write's block is loaded while its entry is synced. So its commit needs the disk no more, and holds up no read.
+pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace) {
+    let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
+    for _ in 0..2 {
+        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {old}"))));
+        script.save(0);
+        script.pass(1000 * MS);
+    }
+    write_all(&mut script, &["SET hot 1", "APPEND k0 y", "APPEND k1 y"].map(String::from));
+    script.pass(50 * MS);
+    (0..nodes).for_each(|machine| script.disk(machine).freeze_logs_until(script.now_us() + 100 * MS));
+    script.send_aside(0, "APPEND k2 y");
+    script.pass(90 * MS);
+    script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
+    script.pass(60 * MS);
+    claim_at_once(&mut script, 0, "GET hot");
+    script.wait_holds(0, "k2", Some(&format!("{old}y")));
+    script.end();
+}
+
+/// A follower loses its power within a transfer. It installs the files that it had by then, and is not sent them again.
+pub fn a_transfer_outlasts_its_receivers_restart(mut random: Rng, trace: Trace) {
+    let (mut script, value) = (
+        Script::begin(random.fork(), trace, 3, |profile| profile.snapshot_after_bytes = 16 << 10),
+        "x".repeat(2000),
+    );
+    script.pass(2000 * MS);
+    script.lead(0);
+    script.kill(2);
+    for round in 0..20 {
+        write_all(&mut script, &Vec::from_iter((0..10).map(|key| format!("SET k{round}.{key} {value}"))));
+        script.pass(200 * MS);
+    }
+    script.pass(5000 * MS);
+    let files = |script: &Script| {
+        let is_of_keys = |name: &str| {
+            snapshot::Stage::parse(name)
+                .is_some_and(|(name, stage)| name.group.0 == 1 && stage == snapshot::Stage::Complete)
+        };
+        Vec::from_iter(
+            script
+                .disk(2)
+                .paths()
+                .into_iter()
+                .filter(|path| path.file_name().is_some_and(|name| is_of_keys(&name.to_string_lossy()))),
+        )
+    };
+    script.restart(2);
+    script.wait("the first files", |script| files(script).len() >= 3);
+    script.cut_power(2);
+    let arrived = files(&script);
+    runtime::probe::take_marks();
+    script.restart(2);
+    script.wait_holds(2, "k19.9", Some(&value));
+    let has_resumed = runtime::probe::take_marks().contains_key("install.keeps_files");
+    script.claim(
+        has_resumed && arrived.iter().all(|path| files(&script).contains(path)),
+        "files were sent twice",
+    );
+    script.end();
+}

@@ -85,6 +85,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("compaction.on_other_shard", BySeeds),
     ("cache.decompressed", BySeeds),
     ("store.reads_key_blocks", BySeeds),
+    ("store.merges_partitions", BySeeds),
+    ("write.loads_ahead", BySeeds),
     ("install.keeps_files", BySeeds),
     ("read.set_aside", BySeeds),
     ("write.slowed", BySeeds),

@@ -49,6 +49,9 @@ pub(crate) use resharding::{change_shards, is_half_changed, resharded_after};
 pub(crate) use restoring::Restoring;
 pub(crate) use table::read_table;
 
+/// With this much free space for a shard, a start leaves the files that a crash has left behind to the background.
+pub(crate) const START_ROOM_BYTES: u64 = 1 << 30;
+
 /// Where shard `shard` of the directory `dir` keeps its log.
 pub fn log_dir(dir: &std::path::Path, shard: u32) -> std::path::PathBuf {
     dir.join(opening::shard_name(shard)).join("log")

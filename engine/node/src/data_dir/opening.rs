@@ -551,8 +551,13 @@ fn write_pid(dir: &Path) {
     }
 }
 
-/// Removes the snapshot files that a crash has left half written, ahead of the shards. They may have taken the room that the start needs.
+/// Removes the snapshot files that a crash has left half written, if they may have taken the room that the start needs.
 fn remove_partial_files(dir: &Path, shards: u32) {
+    if rustix::fs::statvfs(dir).is_ok_and(|disk| {
+        disk.f_bavail.saturating_mul(disk.f_frsize) >= super::START_ROOM_BYTES * u64::from(shards)
+    }) {
+        return;
+    }
     let is_partial = |file: &fs::DirEntry| {
         Stage::parse(&file.file_name().to_string_lossy()).is_some_and(|(_, stage)| stage != Stage::Complete)
     };

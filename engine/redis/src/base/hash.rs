@@ -122,6 +122,12 @@ impl Position {
         if self.0 < OTHER_SPACE { ((self.0 << 16).to_be_bytes(), 6) } else { (self.0.to_be_bytes(), 8) }
     }
 
+    /// Which byte of a saved key ends with the upper six bits of its slot, by its first byte.
+    #[doc(hidden)]
+    pub const fn place_of_slot(first: u8) -> usize {
+        if first < 0x40 { 0 } else { 2 }
+    }
+
     /// The place at the front of a saved key, and what follows it.
     #[expect(clippy::big_endian_bytes, reason = "keys of a save are compared as bytes")]
     pub fn from_saved(bytes: &[u8]) -> Option<(Self, &[u8])> {

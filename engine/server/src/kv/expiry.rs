@@ -1,7 +1,7 @@
 //! The removal of expired keys, and of keys that are gone with their database or their slot.
 
 use std::num::NonZeroU64;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use redis::cross_group::{Spared, lock_number};
 use redis::{Command, Type, Value};
@@ -136,7 +136,9 @@ impl Kv {
                 .of(position)
                 .filter(|_| !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire"));
             // A deadline may be left from an older value that was overwritten without being read.
-            let keys = self.briefs_from(position).take_while(|found| found.0 == position && db.is_some());
+            let keys = self
+                .briefs_until(position, Bound::Excluded(&position.next().to_saved()))
+                .take_while(|found| found.0 == position && db.is_some());
             let keys = keys.filter(|(_, _, brief)| brief.front.expires.is_some_and(|at| at.get() <= now_ms));
             let keys = Vec::from_iter(
                 keys.filter_map(|(_, key, brief)| Some((key.to_vec(), self.weighed(position, key, brief)?))),

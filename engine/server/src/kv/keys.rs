@@ -473,7 +473,16 @@ impl Kv {
 
     /// The same with only the fronts of long values, which spares reading them from the disk.
     pub(super) fn briefs_from(&self, from: Position) -> impl Iterator<Item = (Position, &[u8], Brief<'_>)> {
-        let found = self.store.briefs((Bound::Included(&from.to_saved()), self.end_of_walk(from)));
+        self.briefs_until(from, self.end_of_walk(from))
+    }
+
+    /// The same up to an end.
+    pub(super) fn briefs_until<'a>(
+        &'a self,
+        from: Position,
+        end: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (Position, &'a [u8], Brief<'a>)> + use<'a> {
+        let found = self.store.briefs((Bound::Included(&from.to_saved()), end));
         found.map_while(Result::ok).filter_map(|(key, value)| {
             pulse::work(STEP_UNITS);
             let (position, key) = Position::from_saved(key)?;

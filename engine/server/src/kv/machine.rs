@@ -80,7 +80,7 @@ impl Kv {
     /// memory; the rest are read from the snapshot's files.
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
-            store: Store::new(saved_bytes_max),
+            store: Store::partitioned(saved_bytes_max, super::partitions::partitioning()),
             saved_bytes_max,
             last_key: RefCell::default(),
             counts: Counts::new(slots),

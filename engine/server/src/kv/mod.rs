@@ -17,6 +17,7 @@ mod lending;
 mod locks;
 mod machine;
 pub(crate) mod moving;
+mod partitions;
 mod parts;
 mod pruning;
 mod released;

@@ -24,7 +24,7 @@ use super::machine::Kv;
 /// The first byte of the parts, which sort after all keys.
 pub(super) const PARTS: u8 = 0x80;
 pub(super) const FIELD_DEADLINES: u8 = 0x90;
-const OWNERS: u8 = 0xa0;
+pub(super) const OWNERS: u8 = 0xa0;
 const DELETED_VALUES: u64 = 0;
 
 /// The byte in front of a part, at the offset where a key's value has its type.

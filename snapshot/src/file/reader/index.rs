@@ -3,13 +3,14 @@
 
 use std::ops::{Deref, Range};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::Reader;
 use super::{Access, SortedFile, usize_range};
 use crate::error::{Damage, SnapshotError};
-use crate::file::block_states::BlockPlace;
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
+use crate::file::places::BlockPlace;
 use crate::format::file::{Footer, INDEX_ENTRY_BYTES, IndexEntry, PAGE_BYTES, PREFIX_BYTES, read_pod};
 
 impl<B: Deref<Target = [u8]>> SortedFile<B> {
@@ -25,7 +26,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 
     /// A section was loaded and verified, and perhaps copied.
     pub fn set_section_resident(&self, section: Section, copy: Option<Box<[u8]>>) {
-        self.sections_checked[section as usize].set(true);
+        self.sections_checked[section as usize].store(true, Relaxed);
         copy.into_iter().for_each(|copy| _ = self.section_copies[section as usize].set(copy));
     }
 
@@ -44,7 +45,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 
     /// Whether a section is resident. Without the index no block is but for the first, and who looks for another brings it first.
     pub fn has_section(&self, section: Section) -> bool {
-        self.sections_checked[section as usize].get()
+        self.sections_checked[section as usize].load(Relaxed)
     }
 
     pub(crate) fn index(&self) -> Result<IndexView<'_>, SnapshotError> {
@@ -58,7 +59,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             }
             for section in [Section::Index, Section::Filters] {
                 self.section(section).check(&self.bytes, &self.path)?;
-                self.sections_checked[section as usize].set(access == Access::Wait);
+                self.sections_checked[section as usize].fetch_or(access == Access::Wait, Relaxed);
             }
         }
         Ok(view(&self.layout.footer, self.section_bytes(Section::Index)))

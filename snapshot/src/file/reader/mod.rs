@@ -2,27 +2,30 @@
 
 mod back;
 mod index;
+mod waiting;
 
 use std::borrow::Cow;
-use std::cell::Cell;
-use std::cell::OnceCell;
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::{Block, Item, Items};
+use crate::file::block_states::BlockStates;
 use crate::file::block_states::Decompressed;
-use crate::file::block_states::{BlockPlace, BlockStates};
 use crate::file::compression;
 use crate::file::hash::key_hash;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::order::OrderCheck;
 use crate::file::pins::Pins;
+use crate::file::places::{BlockPlace, charge_of};
 use crate::format::file::{FOOTER_BYTES, IndexEntry};
 use crate::format::manifest::FileReference;
 
 pub use self::back::FileItemsBack;
 pub use self::index::Section;
+pub use self::waiting::FileReader;
 
 /// A snapshot file whose bytes are in the address space: a [`Map`](crate::Map), or bytes in memory.
 ///
@@ -34,11 +37,9 @@ pub struct SortedFile<B> {
     path: PathBuf,
     layout: Layout,
     /// By [`Section`].
-    sections_checked: [Cell<bool>; 2],
+    sections_checked: [AtomicBool; 2],
     /// The sections in memory that the system cannot take back.
-    section_copies: [OnceCell<Box<[u8]>>; 2],
-    /// The decompressed blocks that its own `get` and `items` have read.
-    pins: Pins,
+    section_copies: [OnceLock<Box<[u8]>>; 2],
     pub(crate) blocks: BlockStates,
 }
 
@@ -85,7 +86,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             layout,
             sections_checked: Default::default(),
             section_copies: Default::default(),
-            pins: Pins::default(),
+
             blocks,
         })
     }
@@ -114,21 +115,11 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         expect(&self.layout.summary, reference, &self.path)
     }
 
-    /// The value of the first item with exactly this key. For files that most keys asked for are in, such as the oldest of
-    /// several: there the filters would cost more than they save.
+    /// The value of the first item with this key. It is for files that have most keys asked for, where filters cost more than they save.
     ///
     /// # Errors
     ///
-    /// `Corrupt`, for the index or a block that the search came by.
-    pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
-        self.get_by(key, self.own_reader())
-    }
-
-    /// The same, with a say in what happens at blocks that are not resident.
-    ///
-    /// # Errors
-    ///
-    /// As for [`SortedFile::get`]; `NotResident`, if that is asked for.
+    /// `Corrupt`, for the index or a block that the search came by; `NotResident`, if that is asked for.
     pub(crate) fn get_by<'a>(
         &'a self,
         key: &[u8],
@@ -140,16 +131,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         }
     }
 
-    /// The same, for files that most keys are not in: asks the filters first, and looks at one block in a hundred in vain.
-    ///
-    /// # Errors
-    ///
-    /// As for [`SortedFile::get`].
-    pub fn get_filtered(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
-        self.get_filtered_by(key, self.own_reader())
-    }
-
-    /// The same, with a say in what happens at blocks that are not resident.
+    /// The same for files that lack most keys. It asks the filters first, and looks at one block in a hundred in vain.
     ///
     /// # Errors
     ///
@@ -194,30 +176,11 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         Ok(None)
     }
 
-    /// All items, in order.
-    pub fn items(&self) -> FileItems<'_, B> {
-        let blocks = 0..self.blocks.len() - self.layout.footer.key_blocks as usize;
-        FileItems { run: self, blocks, items: None, reader: self.own_reader() }
-    }
-
-    fn own_reader(&self) -> Reader<'_> {
-        Reader { access: Access::Wait, pins: &self.pins }
-    }
-
     pub(crate) fn has_key_blocks(&self) -> bool {
         self.layout.footer.key_blocks > 0
     }
 
     /// All items with a key of at least `key`, in order.
-    ///
-    /// # Errors
-    ///
-    /// `Corrupt`, for the index.
-    pub fn items_from(&self, key: &[u8]) -> Result<FileItems<'_, B>, SnapshotError> {
-        self.items_from_by(key, Detail::Values, self.own_reader())
-    }
-
-    /// The same, with a say in what happens at blocks that are not resident.
     pub(crate) fn items_from_by<'a>(
         &'a self,
         key: &[u8],
@@ -267,7 +230,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             bytes += raw.len();
             // The first block has the head, which a machine reads at once.
             if !entry.is_compressed() || number == 0 {
-                self.blocks.set(number, &entry, entry.is_compressed().then(|| raw[..].into()));
+                self.blocks.set(number, charge_of(&entry), entry.is_compressed().then(|| raw[..].into()));
             }
             pass.next_block += 1;
         }
@@ -318,7 +281,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
 
     /// Block `number`, whose place this is, was loaded and verified.
     pub(crate) fn set_resident(&self, number: usize, place: &BlockPlace, block: Decompressed) {
-        self.blocks.set(number, &place.entry, block);
+        self.blocks.set(number, charge_of(&place.entry), block);
     }
 
     fn block<'a>(&'a self, number: usize, reader: Reader<'a>) -> Result<Block<'a>, SnapshotError> {
@@ -344,7 +307,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
                 Cow::Owned(raw) => pins.own(id, &raw, &self.path),
                 Cow::Borrowed(raw) if access == Access::Peek => raw,
                 Cow::Borrowed(raw) => {
-                    self.blocks.set(number, entry, None);
+                    self.blocks.set(number, charge_of(entry), None);
                     raw
                 }
             },

@@ -10,8 +10,8 @@ use ringraft::kv::{Kv, Position};
 use snapshot::Encoding;
 use snapshot::fuzzing::repair;
 use snapshot::{
-    BuildSpec, Builder, FileReference, FileStream, Finished, Folder, Limits, Manifest, Room, SnapshotName,
-    SortedFile,
+    BuildSpec, Builder, FileReader, FileReference, FileStream, Finished, Folder, Limits, Manifest, Room,
+    SnapshotName,
 };
 
 use crate::disk::{MemoryDisk, block_on};
@@ -103,7 +103,7 @@ pub fn file(data: &[u8]) {
     let [bytes] = files;
     let path = PathBuf::from(DIR).join("file");
     let disk = MemoryDisk::with([(path.clone(), bytes.clone())]);
-    let in_place = SortedFile::open(bytes, &path);
+    let in_place = FileReader::open(bytes, &path);
     let on_demand = block_on(FileStream::open(&disk, &path));
     assert_eq!(in_place.is_ok(), on_demand.is_ok(), "both readers open it");
     let (Ok(in_place), Ok(mut on_demand)) = (in_place, on_demand) else { return };

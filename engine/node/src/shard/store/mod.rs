@@ -95,6 +95,11 @@ impl<D: Disk> Store<D> {
     ) -> Store<D> {
         let files = Files::new(disk, loader, jobs.map(StoreJob::Deleted));
         Store {
+            transfers: Transfers::new(
+                turn.settings.boot,
+                &files,
+                &jobs.map(|job| StoreJob::Transfer(Box::new(job))),
+            ),
             checkpoints: Checkpoints::new(
                 &turn.settings,
                 log,
@@ -104,7 +109,6 @@ impl<D: Disk> Store<D> {
             ),
             blocks: Blocks::new(turn.now, jobs.map(StoreJob::Loaded)),
             scrub: Scrub::new(turn, jobs.map(StoreJob::Scrubbed)),
-            transfers: Transfers::new(turn.settings.boot, &jobs.map(|job| StoreJob::Transfer(Box::new(job)))),
             measurements: jobs.map(StoreJob::Measured),
         }
     }
@@ -217,6 +221,7 @@ impl<D: Disk> Store<D> {
 
     /// Plans the checkpoints that are due, and goes on with the scrub.
     pub(super) fn review(&mut self, turn: &mut Turn, log: &mut Log<D>, groups: &mut Groups) {
+        self.transfers.review(turn.now, groups);
         self.checkpoints.review(turn, log, groups);
         self.scrub.advance(turn, self.checkpoints.files());
     }

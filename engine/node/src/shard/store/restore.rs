@@ -85,8 +85,8 @@ pub(super) fn check_files(manifest: &Manifest) -> Result<(), &'static str> {
 }
 
 /// Opens a shard's folder, and loads the state of each group that has a checkpoint. The others start empty.
-/// Files that the log does not name are deleted. With `heals`, a lost state comes from the group's leader; without, a missing
-/// file fails the start before any is deleted.
+/// With `heals`, a lost state comes from the group's leader. Without, a missing file fails the start before any is deleted: the
+/// log may be older than the folder, and the files that it does not name all that is left.
 pub(crate) async fn open_snapshots<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -103,7 +103,10 @@ pub(crate) async fn open_snapshots<D: Disk>(
     // The plan bounds the flushes. The folder would also count files that wait to be published.
     let limits = Limits { builds_max: usize::MAX, ..Limits::default() };
     let (folder, report) = Folder::open(disk.clone(), dir, &manifests, limits).await?;
-    if heals && !report.missing.is_empty() {
+    let is_tight = folder.has_garbage()
+        && disk.free_bytes(dir).await.is_some_and(|bytes| bytes < crate::data_dir::START_ROOM_BYTES);
+    let deletes_now = if report.missing.is_empty() { is_tight } else { heals };
+    if deletes_now {
         folder.collect().await?;
     }
     // All or nothing: checking a part would be slow and protect little. The scrub verifies the rest later.

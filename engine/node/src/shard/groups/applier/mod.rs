@@ -97,7 +97,15 @@ impl<D: Disk> Applier<'_, D> {
             &mut self.turn.answers,
             &mut self.groups.slices,
         ) {
-            Applying::Done => {}
+            Applying::Done => {
+                if replica.probe_uncommitted(
+                    self.log,
+                    self.turn.directory.level(),
+                    self.turn.answers.lookups(),
+                ) {
+                    self.groups.outputs.push_back(Output::NeedsBlocks(number));
+                }
+            }
             Applying::More => self.turn.has_more = true,
             Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
             Applying::NotCached(first) => {

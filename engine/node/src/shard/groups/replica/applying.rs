@@ -6,11 +6,10 @@ use std::rc::Rc;
 use raft::{Check, Config, Entry, EntryId, EntryKind, Index};
 use raftlog::{Cached, Log};
 use runtime::{Buffer, Disk, pulse};
-use snapshot::{Lookups, Progress};
+use snapshot::Progress;
 
 use super::Replica;
 use super::reading::hand_over;
-use super::reads::cold::PROBED_MAX;
 use super::skips::EntryFate;
 use super::states::{NextEntries, Readiness, TaskState};
 use super::task::{Ended, Proof};
@@ -193,7 +192,7 @@ impl Replica {
             if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
                 if !self.apply_command((&entry, self.writer_of(router, &entry)), bytes, level, answers) {
                     if self.needs_blocks() {
-                        self.probe_entries(bytes, level, answers.lookups());
+                        self.probe_behind_miss(bytes, level, answers.lookups());
                     }
                     return false;
                 }
@@ -386,21 +385,5 @@ impl Replica {
         if self.needs_blocks() {
             self.readiness = Readiness::Ready;
         }
-    }
-
-    /// Runs the entries after the next one, as far as `bytes` has them, only to request the blocks that they miss.
-    fn probe_entries(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
-        runtime::mark!("apply.cold");
-        let (bytes, next) = (bytes.clone(), self.raft.applied_index().next());
-        self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
-            let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);
-            let later = later.filter(|entry| entry.id.index > next && entry.kind == EntryKind::Command);
-            for Entry { id, command, .. } in later.take(PROBED_MAX) {
-                lookups.look_ahead(1, || {
-                    worker.machine.inspect(|machine| machine.look_ahead(Ahead::Blocks(id, level, command)))
-                });
-            }
-            Ended::Probed
-        });
     }
 }

@@ -4,6 +4,7 @@
 //! and answers once that is durable (`receives.rs`). Each chunk is acknowledged and few are in flight, so the
 //! slower end sets the pace.
 
+mod arrived;
 mod backups;
 mod connection;
 mod context;
@@ -21,6 +22,7 @@ use net::link::{Greeted, Local};
 use raft::{EntryId, NodeId, Time};
 use runtime::{Disk, SocketId};
 
+use self::arrived::{Found, KEEP_FOR};
 use super::checkpoints::Checkpoints;
 use super::files::Files;
 use crate::base::io::{Action, Input};
@@ -53,14 +55,19 @@ pub(crate) enum TransferJob<D: Disk> {
     Send(SendEnd<D>),
     Receive(ReceiveEnd<D>),
     Backup(ReadEnd<D>),
+    Found(Vec<arrived::File>),
 }
 
 impl<D: Disk> Transfers<D> {
-    pub(super) fn new(boot: u64, jobs: &Spawner<TransferJob<D>>) -> Transfers<D> {
+    pub(super) fn new(boot: u64, files: &Files<D>, jobs: &Spawner<TransferJob<D>>) -> Transfers<D> {
         let numbers = Numbers::new(boot);
         Transfers {
             sends: Sends::new(numbers.clone(), jobs.map(TransferJob::Send)),
-            receives: Receives::new(numbers, jobs.map(TransferJob::Receive)),
+            receives: Receives::new(
+                numbers,
+                Found::new(files, &jobs.map(TransferJob::Found)),
+                jobs.map(TransferJob::Receive),
+            ),
             backups: Backups::new(jobs.map(TransferJob::Backup)),
             publish_at: None,
         }
@@ -91,6 +98,10 @@ impl<D: Disk> Transfers<D> {
         !self.receives.is_empty()
     }
 
+    pub(super) fn review(&mut self, now: Time, groups: &Groups) {
+        self.receives.found.review(now, groups);
+    }
+
     /// Advances every transfer, and publishes their progress.
     pub(super) fn advance(&mut self, cx: &mut Context<'_, D>, is_connected: impl Fn(SocketId) -> bool) {
         self.backups.advance(cx.turn, cx.checkpoints.files(), is_connected);
@@ -111,6 +122,7 @@ impl<D: Disk> Transfers<D> {
         match job {
             TransferJob::Send(end) => self.sends.finish_read(cx, end),
             TransferJob::Receive(end) => self.receives.finish_step(cx, end),
+            TransferJob::Found(files) => self.receives.found = Found::Open(files, cx.turn.now + KEEP_FOR),
             TransferJob::Backup(end) => self.backups.finish_read(cx.turn, end),
         }
     }

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use raft::{Config, EntryId, GroupId, NodeId, Time};
 use runtime::Disk;
@@ -13,6 +12,7 @@ use snapshot::transfer::{
 };
 use snapshot::{FileReference, Folder, Guard, Limits, Manifest, OpenMode, SnapshotError, Use};
 
+use super::arrived::{File, Found, KEEP_FOR};
 use super::context::{Context, Numbers};
 use super::senders::Senders;
 use crate::directory::transfers::{Direction, TransferStatus};
@@ -23,9 +23,6 @@ use crate::shard::pacer::Transfer;
 use crate::shard::store::files::count_milestone;
 use crate::shard::store::restore::{LoadError, check_files};
 
-/// A partial snapshot is kept this long without a sender, so that the transfer can resume.
-const KEEP_FOR: Duration = Duration::from_secs(60);
-
 /// The most chunks that wait for the disk. A correct sender has no more in flight.
 const INBOX_MAX: usize = CHUNKS_UNDER_WAY_MAX;
 
@@ -35,6 +32,7 @@ const BAD_CHUNKS_MAX: u32 = 16;
 /// The snapshots that this shard receives.
 pub(super) struct Receives<D: Disk> {
     pub(super) senders: Senders,
+    pub(super) found: Found,
     receives: Vec<Receive<D>>,
     numbers: Numbers,
     jobs: Spawner<ReceiveEnd<D>>,
@@ -61,13 +59,6 @@ struct Receive<D: Disk> {
     bad_chunks: u32,
     /// The received bytes of the current file.
     file_bytes_done: u64,
-}
-
-/// A complete and durable file, with the guard that keeps it.
-struct File {
-    /// It has the file's local name.
-    reference: FileReference,
-    guard: Guard,
 }
 
 /// The progress of a receive.
@@ -129,12 +120,16 @@ impl<D: Disk> Receive<D> {
 }
 
 impl<D: Disk> Receives<D> {
-    pub(super) fn new(numbers: Numbers, jobs: Spawner<ReceiveEnd<D>>) -> Receives<D> {
-        Receives { senders: Senders::new(numbers.clone()), receives: Vec::new(), numbers, jobs }
+    pub(super) fn new(numbers: Numbers, found: Found, jobs: Spawner<ReceiveEnd<D>>) -> Receives<D> {
+        Receives { senders: Senders::new(numbers.clone()), found, receives: Vec::new(), numbers, jobs }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.receives.is_empty()
+    }
+
+    fn has_slot(&self) -> bool {
+        self.receives.len() < Limits::default().receives_max && !matches!(self.found, Found::Opening)
     }
 
     pub(super) fn has(&self, replica: usize) -> bool {
@@ -190,7 +185,7 @@ impl<D: Disk> Receives<D> {
         cx: &mut Context<'_, D>,
         sender: u64,
         begin: Begin,
-        arrived: Vec<File>,
+        mut arrived: Vec<File>,
     ) -> Result<(), String> {
         let (group, transfer) = (begin.name.group, begin.transfer);
         let replica = cx.groups.number_of(group).ok_or("this shard has no such group")?;
@@ -203,10 +198,11 @@ impl<D: Disk> Receives<D> {
             self.senders.acknowledge(sender, transfer);
             return Ok(()); // the log has caught up
         }
-        if self.receives.len() >= Limits::default().receives_max {
+        if !self.has_slot() {
             self.senders.wait_for_slot(cx.turn.now, sender, begin);
             return Ok(());
         }
+        arrived.extend(self.found.take(group));
         // A snapshot that cannot fit would take the disk's reserve anew with each try.
         let files = known_files(&cx.files().loader, &manifest, arrived);
         let bytes = manifest.bytes() - files.iter().map(|file| file.reference.bytes).sum::<u64>();
@@ -243,7 +239,7 @@ impl<D: Disk> Receives<D> {
     /// Gives free slots to the senders that wait, and refuses those that have waited too long.
     fn admit_senders(&mut self, cx: &mut Context<'_, D>) {
         loop {
-            let has_slot = self.receives.len() < Limits::default().receives_max;
+            let has_slot = self.has_slot();
             let Some((sender, begin)) = self.senders.take_waiting(cx.turn, has_slot) else { return };
             let transfer = begin.transfer;
             let refused = match has_slot {
@@ -449,7 +445,9 @@ impl<D: Disk> Receives<D> {
                 }
                 files.push(file);
                 let manifest = local_manifest(manifest, &files)?;
-                let loaded = machine.open(&loader, &manifest, OpenMode { is_whole: true, rests: true }).await;
+                // Each file was verified when it arrived, so only a snapshot that stays resident is worth reading again.
+                let is_whole = manifest.plain_bytes() <= loader.cache.bytes_max();
+                let loaded = machine.open(&loader, &manifest, OpenMode { is_whole, rests: true }).await;
                 loaded.map_err(|error| LoadError::from(error).to_string())?;
                 let guards = files.into_iter().map(|file| file.guard).collect();
                 Ok(Outcome::Loaded(machine, manifest, guards))

@@ -1,0 +1,132 @@
+//! A walk through all partitions of a memtable. It reads one partition while it stays in the stretch of its first key, and then merges all.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+
+use smallvec::SmallVec;
+
+use super::partition::{Partition, Range};
+use super::{Memtable, PARTITIONS};
+use crate::store::item::Item;
+
+/// The items from a key on, ascending or descending.
+pub(in crate::store) struct Cursor<'t> {
+    descending: bool,
+    state: State<'t>,
+}
+
+enum State<'t> {
+    /// No other partition has keys for the walk.
+    Alone(Range<'t>),
+    /// No other partition has keys that begin with `stretch`.
+    InStretch { items: Range<'t>, stretch: SmallVec<[u8; 24]>, all: &'t [Partition] },
+    /// The next item and the further ones of each partition, and their order.
+    Merging(Vec<(&'t Item, Range<'t>)>, BinaryHeap<(Rank<'t>, usize)>),
+}
+
+/// A key. The greatest rank comes first in a walk.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank<'t> {
+    Up(Reverse<&'t [u8]>),
+    Down(&'t [u8]),
+}
+
+fn rank(item: &Item, descending: bool) -> Rank<'_> {
+    if descending { Rank::Down(item.key()) } else { Rank::Up(Reverse(item.key())) }
+}
+
+fn seek<'t>(partition: &'t Partition, first: Bound<&[u8]>, descending: bool) -> Range<'t> {
+    partition.range(if descending { (Unbounded, first) } else { (first, Unbounded) })
+}
+
+#[inline]
+fn step<'t>(items: &mut Range<'t>, descending: bool) -> Option<&'t Item> {
+    if descending { items.next_back() } else { items.next() }
+}
+
+fn key_of(end: Bound<&[u8]>) -> Option<&[u8]> {
+    if let Included(key) | Excluded(key) = end { Some(key) } else { None }
+}
+
+impl Memtable {
+    /// The items from `first` on. The caller must stop at `last`, beyond which some are missing.
+    pub(in crate::store) fn walk(
+        &self,
+        first: Bound<&[u8]>,
+        last: Bound<&[u8]>,
+        descending: bool,
+    ) -> Cursor<'_> {
+        let all = &self.partitions[..];
+        let of = |number: usize| {
+            let items =
+                all.get(number).map(|partition| seek(partition, first, descending)).unwrap_or_default();
+            if !descending {
+                items.touch();
+            }
+            items
+        };
+        let state = match self.stretch_of(key_of(first).unwrap_or_default()) {
+            None => State::merging(all, first, descending),
+            Some([]) => State::Alone(of(0)),
+            Some(stretch @ [.., byte]) => {
+                let items = of(usize::from(*byte) % PARTITIONS);
+                match key_of(last).is_some_and(|last| last.starts_with(stretch)) {
+                    true => State::Alone(items),
+                    false => State::InStretch { items, stretch: SmallVec::from_slice(stretch), all },
+                }
+            }
+        };
+        Cursor { descending, state }
+    }
+}
+
+impl<'t> State<'t> {
+    fn merging(all: &'t [Partition], first: Bound<&[u8]>, descending: bool) -> State<'t> {
+        runtime::mark!("store.merges_partitions");
+        let ranges = all.iter().map(|partition| seek(partition, first, descending));
+        let nexts =
+            Vec::from_iter(ranges.filter_map(|mut items| Some((step(&mut items, descending)?, items))));
+        let order = nexts.iter().map(|(item, _)| rank(item, descending)).zip(0..).collect();
+        State::Merging(nexts, order)
+    }
+
+    /// The walk beyond all keys that begin with `stretch`.
+    fn beyond(all: &'t [Partition], stretch: &[u8], descending: bool) -> State<'t> {
+        match stretch.iter().rposition(|byte| *byte < u8::MAX) {
+            _ if descending => State::merging(all, Excluded(stretch), true),
+            Some(at) if !runtime::mutant!("store.walk_ends_with_stretch") => {
+                State::merging(all, Included(&[&stretch[..at], &[stretch[at] + 1]].concat()), false)
+            }
+            _ => State::Alone(Range::default()),
+        }
+    }
+}
+
+impl<'t> Iterator for Cursor<'t> {
+    type Item = &'t Item;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'t Item> {
+        loop {
+            match &mut self.state {
+                State::Alone(items) => return step(items, self.descending),
+                State::InStretch { items, stretch, all } => match step(items, self.descending) {
+                    Some(item) if item.key().starts_with(stretch) => return Some(item),
+                    _ => self.state = State::beyond(all, stretch, self.descending),
+                },
+                State::Merging(nexts, order) => {
+                    let mut first = order.peek_mut()?;
+                    let (item, items) = &mut nexts[first.1];
+                    let Some(next) = step(items, self.descending) else {
+                        PeekMut::pop(first);
+                        return Some(item);
+                    };
+                    first.0 = rank(next, self.descending);
+                    return Some(std::mem::replace(item, next));
+                }
+            }
+        }
+    }
+}
