@@ -214,8 +214,10 @@ def replace(values: list[bytes], keys: int) -> None:
         third.process.terminate()
         third.process.wait()
         shutil.rmtree(third.folder)
+        options = ["--wait", "1h", "--target", f"127.0.0.1:{first.port}"]
+        output(sys.argv[1], "member", "remove", "3", "--force", *options)
         third.start()
-        began, words = time.monotonic(), [sys.argv[1], "status", "--wait", "1h", "--target", f"127.0.0.1:{third.port}"]
+        began, words = time.monotonic(), [sys.argv[1], "member", "add", f"3=127.0.0.1:{third.port + 100}", *options]
         check = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
         stack.callback(check.kill)
 

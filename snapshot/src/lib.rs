@@ -59,7 +59,7 @@ pub use file::stream::{Blocks, FileStream, Scan};
 pub use flush::{Flush, Flushed, SMALL_FILE_BYTES};
 pub use folder::limits::Limits;
 pub use folder::registry::{FileStatus, Refused, Use};
-pub use folder::{Folder, Guard, OpenReport, Slot};
+pub use folder::{DAMAGED_SUFFIX, Folder, Guard, OpenReport, Slot};
 pub use format::file::{
     BLOCK_BYTES, CHUNK_BYTES, Encoding, KEY_BYTES_MAX, MEMBERSHIP_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX,
     VERSION,

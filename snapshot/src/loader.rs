@@ -16,7 +16,7 @@ use runtime::Disk;
 use crate::cache::blocks::Copies;
 use crate::cache::blocks::{BlockCache, Load};
 use crate::cache::open_file::OpenFile;
-use crate::cache::pager::{Bytes, Pager, Pages, Read};
+use crate::cache::pager::{Bytes, Pager, Pages, Read, share_core};
 use crate::compaction::merge::Merge;
 use crate::compaction::output::SLICE_BYTES;
 use crate::error::{Damage, SnapshotError};
@@ -275,8 +275,10 @@ impl<D: Disk> Loader<D> {
             let (bytes, path) = (file.bytes().clone(), file.path().to_path_buf());
             jobs.push(move || {
                 section.map_or(Ok(()), |section| section.check(&bytes, &path))?;
-                let blocks =
-                    places.iter().map(|place| place.check(&bytes[place.range()], &path, of_items(check)));
+                let blocks = places.iter().map(|place| {
+                    share_core();
+                    place.check(&bytes[place.range()], &path, of_items(check))
+                });
                 Ok(Copies {
                     section: copied.map(|range| bytes[range].into()),
                     blocks: blocks.collect::<Result<_, _>>()?,

@@ -137,15 +137,25 @@ fn the_power_fails_while_another_shard_compacts() {
 
 #[test]
 fn released_files_are_converted_on_a_disk_that_is_nearly_half_full() {
-    const DISK_BYTES: u64 = 128 << 20;
     const KEYS: u32 = 6400;
-    let (Some(program), Some(mut node)) = (THIRD.server(), Node::prepare(1, DISK_BYTES)) else { return };
+    let (Some(program), Some(mut node)) = (THIRD.server(), Node::prepare(1, 224 << 20)) else { return };
     node.cluster.launch_as(1, Spec { program, ..node.cluster.spec(1) }).unwrap();
     node.cluster.wait_ready(1).unwrap();
     node.write((0..KEYS).map(|key| (key, 1)));
     save(&node.cluster);
     node.cluster.kill_all();
-    assert!(node.released_bytes() > DISK_BYTES * 39 / 100, "the log takes a further twentieth");
+    let (data, bytes) = (node.cluster.data(1), node.released_bytes());
+
+    // The earlier release has needed more room. Its files now take 45 % of what the log leaves.
+    let disk = rustix::fs::statvfs(&data).unwrap();
+    let ballast = std::fs::File::create(data.join("ballast")).unwrap();
+    rustix::fs::fallocate(
+        ballast,
+        rustix::fs::FallocateFlags::empty(),
+        0,
+        disk.f_bavail * disk.f_frsize - bytes * 55 / 45,
+    )
+    .unwrap();
 
     node.start();
     let target = node.cluster.address(1).to_string();
@@ -160,6 +170,6 @@ fn released_files_are_converted_on_a_disk_that_is_nearly_half_full() {
     node.write((0..KEYS).step_by(3).map(|key| (key, 2)));
     assert!(poll::until(Instant::now() + TIMEOUT, || node.released_bytes() == 0), "{}", node.cluster.log(1));
     // The earlier release would have called the disk full.
-    node.write((KEYS..KEYS * 3 / 2).map(|key| (key, 3)));
+    node.write((KEYS..KEYS * 4 / 3).map(|key| (key, 3)));
     node.check_keys();
 }

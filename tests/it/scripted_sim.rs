@@ -954,3 +954,8 @@ fn writes_load_their_blocks_before_they_commit() {
 fn a_transfer_outlasts_its_receivers_restart() {
     on_many_seeds(compaction_scripts::a_transfer_outlasts_its_receivers_restart);
 }
+
+#[test]
+fn short_reads_pass_a_long_one() {
+    on_many_seeds(compaction_scripts::short_reads_pass_a_long_one);
+}

@@ -19,6 +19,9 @@ pub const UNITS_PER_LOOK: u64 = 2000;
 /// How long the tasks of one turn run together.
 const SLICE: Duration = Duration::from_millis(5);
 
+/// A task that [pauses often](Task::pause_often) divides the slice, and the units between two looks, by this.
+const OFTEN: u32 = 8;
+
 thread_local! {
     /// All units that this thread has counted.
     static COUNTED: Cell<u64> = const { Cell::new(0) };
@@ -60,8 +63,8 @@ pub fn look() {
     let now = (pulse.0.clock)();
     let began = pulse.0.slice_began.get().unwrap_or(now);
     pulse.0.slice_began.set(Some(began));
-    LOOK_AT.set(COUNTED.get().saturating_add(pulse.0.units_per_look));
-    if now.saturating_sub(began) >= SLICE && ORDER.get() != Order::Finish {
+    LOOK_AT.set(COUNTED.get().saturating_add(pulse.0.units_per_look.div_ceil(pulse.0.divisor.get().into())));
+    if now.saturating_sub(began) >= SLICE / pulse.0.divisor.get() && ORDER.get() != Order::Finish {
         fiber::pause();
     }
 }
@@ -112,6 +115,8 @@ struct Shared {
     units_per_look: u64,
     /// The units until the next look. Short tasks add up to one.
     units_left: Cell<u64>,
+    /// That of the running task: 1 or [`OFTEN`].
+    divisor: Cell<u32>,
     /// When a task first looked at the clock in this turn.
     slice_began: Cell<Option<Duration>>,
 }
@@ -123,6 +128,7 @@ impl Pulse {
             clock: Box::new(clock),
             units_per_look,
             units_left: Cell::new(units_per_look),
+            divisor: Cell::new(1),
             slice_began: Cell::new(None),
         }))
     }
@@ -136,7 +142,7 @@ impl Pulse {
     /// A task that runs `call` once it is resumed.
     #[inline]
     pub fn task<R: 'static>(&self, call: impl FnOnce() -> R + 'static) -> Task<R> {
-        Task { fiber: Fiber::new(call), pulse: self.clone(), order: Order::GoOn }
+        Task { fiber: Fiber::new(call), pulse: self.clone(), order: Order::GoOn, divisor: 1 }
     }
 }
 
@@ -145,6 +151,7 @@ pub struct Task<R> {
     fiber: Fiber<R>,
     pulse: Pulse,
     order: Order,
+    divisor: u32,
 }
 
 /// Marks the thread as running no task, also when the task panics.
@@ -169,10 +176,16 @@ impl<R> Task<R> {
         OUTSIDE.set(COUNTED.get().wrapping_sub(INSIDE.get()));
         RUNNING.set(Some(self.pulse.clone()));
         ORDER.set(self.order);
+        self.pulse.0.divisor.set(self.divisor);
         let _leave = Leave;
         let result = self.fiber.resume();
         self.order = ORDER.get();
         result
+    }
+
+    /// Shortens its slices, for the sake of the requests that are served between them.
+    pub fn pause_often(&mut self) {
+        self.divisor = OFTEN;
     }
 
     /// Has the script end that the task runs, or else its next one.

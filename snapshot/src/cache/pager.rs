@@ -1,5 +1,6 @@
 //! Maps files and has their pages read, on a thread that may wait for the disk.
 
+use std::cell::Cell;
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ impl Read {
 
     fn populate(&self) -> io::Result<()> {
         let Some(map) = self.bytes.map() else { return Ok(()) };
-        self.joined().try_for_each(|range| match self.pages {
+        self.joined().inspect(|_| share_core()).try_for_each(|range| match self.pages {
             Pages::AtOnce => map.await_pages(range),
             Pages::Huge => map.populate_for_long(range),
             Pages::Gently => (range.clone().step_by(GENTLE_READ_BYTES))
@@ -114,9 +115,26 @@ impl Read {
     }
 }
 
+thread_local! {
+/// The steps of the running job. Asking for a block, awaiting it and verifying it are one each.
+static STEPS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// A job of up to this many steps keeps its core.
+const UNSHARED_STEPS: u32 = 150;
+
+/// Counts a step, and has a long job offer its core to other threads. The system would let it run for milliseconds while a shard waits.
+pub(crate) fn share_core() {
+    STEPS.set(STEPS.get() + 1);
+    if STEPS.get() > UNSHARED_STEPS && STEPS.get().is_multiple_of(8) {
+        std::thread::yield_now();
+    }
+}
+
 fn populate(reads: &[Read]) -> Result<(), SnapshotError> {
+    STEPS.set(0);
     for read in reads.iter().filter(|read| read.pages == Pages::AtOnce) {
-        read.bytes.read_ahead(read.joined()).map_err(|error| read.failed(error))?;
+        read.bytes.read_ahead(read.joined().inspect(|_| share_core())).map_err(|error| read.failed(error))?;
     }
     reads.iter().try_for_each(|read| read.populate().map_err(|error| read.failed(error)))
 }

@@ -1,5 +1,6 @@
 //! One step of a compaction: it merges from a key on until its file is full. It shares nothing with its shard, so any thread can run it.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -32,6 +33,8 @@ pub struct Terms {
     pub granted_bytes: u64,
     /// The range tombstones of the checkpoint.
     pub ranges: Arc<RangeTombstones>,
+    /// The first bytes of the keys that get files of their own. If new ones sort behind the old, later compactions only move those files.
+    pub apart: Range<u8>,
 }
 
 /// A step that is about to run.
@@ -73,15 +76,17 @@ impl Step {
             .await
             .map_err(FlushError::of_older)?;
         let (mut done, mut output, terms) = (Stepped::default(), None::<Output<D>>, &*self.terms);
-        let (mut read_bytes, mut slice_bytes) = (0, 0);
+        let (mut read_bytes, mut slice_bytes, mut was_apart) = (0, 0, false);
         loop {
             merge.find_next().await.map_err(FlushError::of_older)?;
             let Some((item, (file, summary))) = merge.current() else { break };
             let is_moved = merge.is_at_lone_file() && self.may_move(file, summary);
+            let is_apart = item.key.first().is_some_and(|first| terms.apart.contains(first));
+            let ends_file = std::mem::replace(&mut was_apart, is_apart) != is_apart || is_moved;
             if read_bytes / READ_TIMES_MAX >= terms.file_bytes
                 || output
                     .as_ref()
-                    .is_some_and(|output| is_moved || output.builder.stored_bytes() >= terms.file_bytes)
+                    .is_some_and(|output| ends_file || output.builder.stored_bytes() >= terms.file_bytes)
             {
                 done.next = Some(item.key.to_vec());
                 break;
@@ -139,7 +144,9 @@ impl Step {
         let Terms { spec, file_bytes, ranges, .. } = &*self.terms;
         let end = [summary.last_key.as_deref().unwrap_or_default(), &[0]].concat();
         let span = (summary.first_key.as_deref().unwrap_or_default(), Some(&end[..]));
-        (summary.encoding == spec.encoding || spec.encoding.compresses() && summary.encoding > spec.encoding)
+        let is_incompressible = summary.encoding.compresses() && file.bytes >= file.plain_bytes / 16 * 15;
+        (summary.encoding == spec.encoding
+            || spec.encoding.compresses() && (summary.encoding > spec.encoding || is_incompressible))
             && summary.encoding != Encoding::Padded
             && file.bytes.max(file.plain_bytes / READ_TIMES_MAX) >= file_bytes / 2
             && !(self.drops_tombstones && summary.has_tombstones)

@@ -97,6 +97,8 @@ struct Alone {
 const WRITES_UNDER_WAY_MAX: usize = 64;
 /// Compressed bytes come more slowly, and where memory is short.
 const COMPRESSED_WRITES_MAX: usize = 8;
+/// The items of a compressed block. Each miss decompresses a whole block, and smaller ones compress less and need a larger index.
+const COMPRESSED_ITEMS_BYTES: usize = 10 << 10;
 
 /// Writes a snapshot file: items in, in order; bytes out in buffers of 128 KiB.
 ///
@@ -207,7 +209,9 @@ impl<D: Disk> Builder<D> {
 
     /// Begins an item that fits a block, in the one being filled or the next.
     fn begin_in_block(&mut self, key: &[u8], value_bytes: usize) {
-        if !self.block.fits(key.len(), value_bytes) {
+        let is_full = self.encoding.compresses()
+            && self.block.held_bytes() + key.len() + value_bytes > COMPRESSED_ITEMS_BYTES;
+        if is_full || !self.block.fits(key.len(), value_bytes) {
             self.close_block();
         }
         if self.block.items() == 0 {

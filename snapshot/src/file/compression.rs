@@ -12,7 +12,7 @@ use crate::format::file::{
     IndexEntry,
 };
 
-/// Higher levels gain little on blocks of 16 KiB.
+/// Higher levels gain little on blocks of this size.
 const ZSTD_LEVEL: i32 = 1;
 /// A block stays raw unless compression saves one part in this many.
 const SAVED_PARTS_MAX: usize = 8;

@@ -47,7 +47,7 @@ pub struct OpenReport {
 }
 
 /// What the name of a damaged file ends in; a start leaves such files alone.
-const DAMAGED_SUFFIX: &str = ".damaged";
+pub const DAMAGED_SUFFIX: &str = ".damaged";
 
 impl<D: Disk> Folder<D> {
     /// Opens the directory, which is created if need be. `live` are the manifests of the newest durable records

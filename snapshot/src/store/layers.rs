@@ -2,6 +2,7 @@
 
 use std::ops::Bound::Included;
 use std::ops::Bound::Unbounded;
+use std::ops::Range;
 use std::sync::Arc;
 
 use foldhash::fast::SeedableRandomState;
@@ -35,6 +36,8 @@ pub type Seen<'s> = Result<Option<&'s [u8]>, NotYet>;
 #[derive(Debug)]
 pub struct Store {
     pub(super) hashes: SeedableRandomState,
+    /// See [`Terms::apart`](crate::Terms::apart).
+    apart: Range<u8>,
     pub(super) memtable: Memtable,
     pub(super) immutable: Option<Immutable>,
     pub(super) rows: Rows,
@@ -78,6 +81,7 @@ impl Store {
             } else {
                 SeedableRandomState::random()
             },
+            apart: 0..0,
             memtable: Memtable::default(),
             immutable: None,
             rows: Rows::new(rows_bytes_max),
@@ -97,6 +101,17 @@ impl Store {
         let mut store = Store::new(rows_bytes_max);
         [store.memtable, store.rows.table] = [Some(partitioning); 2].map(Memtable::new);
         store
+    }
+
+    /// Has compactions give the keys with these first bytes [files of their own](crate::Terms::apart).
+    #[must_use]
+    pub fn keeping_apart(self, apart: Range<u8>) -> Store {
+        Store { apart, ..self }
+    }
+
+    /// Those bytes.
+    pub fn apart(&self) -> Range<u8> {
+        self.apart.clone()
     }
 
     /// Changes the memory for rows. Rows that are too many go with the next flush.

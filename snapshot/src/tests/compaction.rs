@@ -85,3 +85,16 @@ fn a_large_range_gets_a_tombstone_however_many_there_are() {
     changes.commit(&mut group.store, Index(6));
     assert_eq!((count(&group), group.store.memtable_bytes()), (0, 0));
 }
+
+#[test]
+fn the_parts_of_large_values_are_copied_by_one_compaction_only() {
+    let mut group = converted(1);
+    for id in 0..10 {
+        (0..20).for_each(|part| group.store.put(&[b'p', id, part], (&[1; 4000], b""), |_| ()));
+        group.store.put(&[b'z', !id], (b"owner", b""), |_| ());
+        add(&mut group, [(!id).into()].into_iter(), b"head");
+        let written = group.compact(FILE_BYTES).unwrap();
+        assert!(written < 120_000, "{written} bytes for value {id}");
+    }
+    assert_eq!(count(&group), 1 + 10 * 22);
+}

@@ -84,6 +84,7 @@ impl Group {
             spared_bytes: 0,
             granted_bytes: 0,
             ranges: self.store.saved_ranges(),
+            apart: b'p'..b'q',
         };
         Compaction::new(&self.loader.folder, &self.manifest(), runs, terms)
     }

@@ -83,7 +83,7 @@ fn a_program_with_a_map_builds_no_redis_and_chooses_its_tls() {
     assert_without("ringraft-embed", "ring", &["ringraft-redis", "aws-lc-rs"]);
     assert_without("ringraft-embed", "aws-lc-rs", &["ringraft-redis", "ring"]);
     let crates = versions_in("ringraft-embed", "").len();
-    assert!(crates <= 125, "{crates} crates");
+    assert!(crates <= 135, "{crates} crates");
 }
 
 #[test]

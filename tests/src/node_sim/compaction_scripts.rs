@@ -148,7 +148,7 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A write's block is loaded while its entry is synced. So its commit needs the disk no more, and holds up no read.
+/// A write waits for its block before it is appended. Reads of other connections pass it, and those of its own do not.
 pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace) {
     let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
     for _ in 0..2 {
@@ -158,13 +158,15 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     }
     write_all(&mut script, &["SET hot 1", "APPEND k0 y", "APPEND k1 y"].map(String::from));
     script.pass(50 * MS);
-    (0..nodes).for_each(|machine| script.disk(machine).freeze_logs_until(script.now_us() + 100 * MS));
-    script.send_aside(0, "APPEND k2 y");
-    script.pass(90 * MS);
     script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
+    script.send_aside(random.usize(..nodes), "APPEND k2 y");
     script.pass(60 * MS);
-    claim_at_once(&mut script, 0, "GET hot");
-    script.wait_holds(0, "k2", Some(&format!("{old}y")));
+    claim_at_once(&mut script, random.usize(..nodes), "GET hot");
+    let replies = script.pipeline(random.usize(..nodes), &["APPEND k2 z", "GET k2"].map(String::from));
+    script.claim(
+        replies == [Value::Integer(9002), bulk(&format!("{old}yz"))],
+        "cold writes have lost their order",
+    );
     script.end();
 }
 
@@ -195,8 +197,9 @@ pub fn a_transfer_outlasts_its_receivers_restart(mut random: Rng, trace: Trace) 
                 .filter(|path| path.file_name().is_some_and(|name| is_of_keys(&name.to_string_lossy()))),
         )
     };
+    let own = files(&script);
     script.restart(2);
-    script.wait("the first files", |script| files(script).len() >= 3);
+    script.wait("the first files", |script| files(script).len() >= own.len() + 3);
     script.cut_power(2);
     let arrived = files(&script);
     runtime::probe::take_marks();
@@ -204,8 +207,26 @@ pub fn a_transfer_outlasts_its_receivers_restart(mut random: Rng, trace: Trace) 
     script.wait_holds(2, "k19.9", Some(&value));
     let has_resumed = runtime::probe::take_marks().contains_key("install.keeps_files");
     script.claim(
-        has_resumed && arrived.iter().all(|path| files(&script).contains(path)),
+        has_resumed && arrived.iter().all(|path| own.contains(path) || files(&script).contains(path)),
         "files were sent twice",
+    );
+    script.end();
+}
+
+/// A read takes over a second. Short reads pass it and the write that waits for it, unless their key has expired meanwhile.
+pub fn short_reads_pass_a_long_one(mut random: Rng, trace: Trace) {
+    let (mut script, nodes) =
+        on_files(&mut random, trace, |profile| (profile.groups, profile.work_unit_us) = (1, 50));
+    write_all(&mut script, &["SET hot 1", "SET brief 1 PX 400"].map(String::from));
+    script.send_aside(0, &format!("EXISTS{}", " hot".repeat(4000)));
+    script.pass(100 * MS);
+    script.send_aside(0, "SET hot 2");
+    script.pass(500 * MS);
+    let machine = random.usize(..nodes);
+    let replies = ["GET hot", "GET brief", "GET hot"].map(|line| script.ask_at_once(machine, line));
+    script.claim(
+        replies == [bulk("1"), Value::Null, bulk("2")].map(Some),
+        &format!("the reads give {replies:?}"),
     );
     script.end();
 }

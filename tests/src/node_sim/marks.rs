@@ -85,6 +85,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("compaction.on_other_shard", BySeeds),
     ("cache.decompressed", BySeeds),
     ("store.reads_key_blocks", BySeeds),
+    ("read.passes_long_read", Elsewhere("tests/it/scripted_sim.rs: short_reads_pass_a_long_one")),
     ("store.merges_partitions", BySeeds),
     ("write.loads_ahead", BySeeds),
     ("install.keeps_files", BySeeds),

@@ -157,6 +157,14 @@ impl<A: App> App for Versioned<A> {
         self.machine.look_ahead(ahead);
     }
 
+    fn lets_pass(&self, query: &[u8]) -> bool {
+        self.machine.lets_pass(query)
+    }
+
+    fn query_passing(&self, query: &[u8], reply: &mut Vec<u8>) -> Ran {
+        self.machine.query_passing(query, reply)
+    }
+
     fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
         let ahead = Ahead::Blocks(entry, pass.level, command);
         match self.version {

@@ -214,13 +214,34 @@ impl<S: App> Witnessed<S> {
     }
 }
 
+impl<S> Witnessed<S> {
+    fn note_answer(&self, ran: Ran, query: &[u8], reply: &[u8]) -> Ran {
+        if ran != Ran::Done || self.has_missed.as_ref().is_some_and(|has_missed| has_missed()) {
+            return ran; // the engine repeats the query
+        }
+        let (group, state, at_us, query) = (self.group, self.last, told::now_us(), hash_of(query));
+        let answer = Answer { group, state, at_us, query, reply: reply.to_vec() };
+        LEDGER.with_borrow_mut(|ledger| ledger.answers.push(answer));
+        ran
+    }
+}
+
 impl<S: App> App for Witnessed<S> {
     passes_on_app!();
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
-        if matches!(ahead, Ahead::Blocks(..) | Ahead::Victims) {
+        if matches!(ahead, Ahead::Blocks(..) | Ahead::Keys(..) | Ahead::Victims) {
             self.machine.look_ahead(ahead);
         }
+    }
+
+    fn lets_pass(&self, query: &[u8]) -> bool {
+        self.machine.lets_pass(query)
+    }
+
+    fn query_passing(&self, query: &[u8], reply: &mut Vec<u8>) -> Ran {
+        let (start, ran) = (reply.len(), self.machine.query_passing(query, reply));
+        self.note_answer(ran, query, &reply[start..])
     }
 
     fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran {
@@ -281,13 +302,7 @@ impl<S: App> App for Witnessed<S> {
             LEDGER.with_borrow_mut(|ledger| ledger.borrowed.extend(claim.numbers));
         }
         let ran = self.machine.query(query, in_task, reply);
-        if ran != Ran::Done || self.has_missed.as_ref().is_some_and(|has_missed| has_missed()) {
-            return ran; // the engine repeats the query
-        }
-        let (group, state, at_us, query) = (self.group, self.last, told::now_us(), hash_of(query));
-        let answer = Answer { group, state, at_us, query, reply: reply[start..].to_vec() };
-        LEDGER.with_borrow_mut(|ledger| ledger.answers.push(answer));
-        ran
+        self.note_answer(ran, query, &reply[start..])
     }
 }
 

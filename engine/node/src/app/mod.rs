@@ -81,6 +81,16 @@ pub trait App: Storage + 'static {
     /// Reads ahead of requests that are still to come, and drops what it reads.
     fn look_ahead(&self, _ahead: Ahead<'_, '_>) {}
 
+    /// Whether it would answer a query [beside](Self::query_passing) a paused one.
+    fn lets_pass(&self, _query: &[u8]) -> bool {
+        false
+    }
+
+    /// Answers a short query while the task of another has paused, and leaves that task's state as it is.
+    fn query_passing(&self, _query: &[u8], _reply: &mut Vec<u8>) -> Ran {
+        Ran::NeedsTask
+    }
+
     /// Applies a committed command and appends its reply. Unless the result is [`Ran::Done`], nothing has changed.
     fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran;
 
@@ -321,6 +331,8 @@ pub enum Ahead<'a, 'r> {
     Caches(&'a mut dyn Iterator<Item = &'r [u8]>),
     /// Read what this entry will read, so that missing blocks are requested.
     Blocks(EntryId, Level, &'r [u8]),
+    /// The blocks of the keys that a client's write will read. The write has not been screened, and must not run.
+    Keys(Level, &'r [u8]),
     /// Find out how cold the keys are that this leader would evict next.
     Victims,
 }

@@ -74,6 +74,8 @@ pub(crate) struct Evidence {
     folder: PathBuf,
     /// The complete sorted files.
     files: Vec<SnapshotName>,
+    /// The files that are missing because the node has set them aside.
+    damaged: Vec<SnapshotName>,
 }
 
 /// How a log and the other files of its shard disagree.
@@ -114,6 +116,10 @@ impl Evidence {
             end: end.read(disk).await.unwrap_or_default(),
             end_path: end.path.clone(),
             folder: folder.to_owned(),
+            damaged: names
+                .iter()
+                .filter_map(|name| Some(Stage::parse(name.strip_suffix(snapshot::DAMAGED_SUFFIX)?)?.0))
+                .collect(),
             files,
         }
     }
@@ -141,7 +147,10 @@ impl Evidence {
         let missing = manifests
             .flat_map(|manifest| manifest.runs.concat())
             .find(|run| self.files.binary_search(&run.name).is_err());
-        let newer = self.newer_files(log).next().filter(|_| !has_peers || missing.is_some());
+        let newer = self
+            .newer_files(log)
+            .next()
+            .filter(|_| !has_peers || missing.is_some_and(|run| !self.damaged.contains(&run.name)));
         newer
             .map(Mismatch::Older)
             .or(missing.map(|run| Mismatch::Missing(self.folder.join(run.name.file_name()))))

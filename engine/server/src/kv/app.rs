@@ -130,6 +130,9 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
+            Ahead::Keys(level, write) => {
+                Command::decode(write).iter().for_each(|write| _ = self.look_at_written(write, level))
+            }
             Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {
                 Command::decode(command).iter().for_each(|command| self.look_at(command, level))
@@ -197,6 +200,18 @@ impl App for Kv {
             },
         }
         Ran::Done
+    }
+
+    fn lets_pass(&self, query: &[u8]) -> bool {
+        !self.has_neighbours() && !redis::codec::may_take_long(query)
+    }
+
+    fn query_passing(&self, query: &[u8], reply: &mut Vec<u8>) -> Ran {
+        let (limits, last_found) = (self.limits.get(), self.last_found.get());
+        let ran = App::query(self, query, false, reply);
+        self.limits.set(limits);
+        self.last_found.set(last_found);
+        ran
     }
 
     fn status(&self, counts: Option<&mut Counts>) -> Status {
@@ -416,9 +431,6 @@ impl Kv {
 
     /// Reads what applying a command will read.
     pub(super) fn look_at(&self, command: &Command<'_>, level: Level) {
-        let settings = &self.tuning.settings;
-        let reads_all =
-            level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
         match command {
             Command::Time { ms } => self.look_at_due(*ms, None),
             Command::Prune { ms, .. } => {
@@ -434,22 +446,30 @@ impl Kv {
                 }
             }
             command => {
-                let mut may_have_parts = false;
-                command.for_each_written(|db, key, is_read| {
-                    let position = self.databases.position(db, key);
-                    if is_read || reads_all {
-                        may_have_parts |=
-                            self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
-                    } else {
-                        self.owned(&map_key(position, key));
-                    }
-                });
-                if may_have_parts {
+                if self.look_at_written(command, level) {
                     self.limits.set(command.with_limits().1);
                     redis::rehearse(self, command);
                 }
             }
         }
+    }
+
+    /// Reads the keys of a write as far as it will, and returns whether they may have parts.
+    fn look_at_written(&self, command: &Command<'_>, level: Level) -> bool {
+        let settings = &self.tuning.settings;
+        let reads_all =
+            level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
+        let mut may_have_parts = false;
+        command.for_each_written(|db, key, is_read| {
+            let position = self.databases.position(db, key);
+            if is_read || reads_all {
+                may_have_parts |=
+                    self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
+            } else {
+                self.owned(&map_key(position, key));
+            }
+        });
+        may_have_parts
     }
 
     /// Whether keys are worth prefetching. Where there are many groups, they push each other out of the processor's caches.

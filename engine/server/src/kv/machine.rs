@@ -80,7 +80,8 @@ impl Kv {
     /// memory; the rest are read from the snapshot's files.
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
         Self {
-            store: Store::partitioned(saved_bytes_max, super::partitions::partitioning()),
+            store: Store::partitioned(saved_bytes_max, super::partitions::partitioning())
+                .keeping_apart(super::parts::OF_VALUES),
             saved_bytes_max,
             last_key: RefCell::default(),
             counts: Counts::new(slots),

@@ -26,6 +26,8 @@ pub(super) const PARTS: u8 = 0x80;
 pub(super) const FIELD_DEADLINES: u8 = 0x90;
 pub(super) const OWNERS: u8 = 0xa0;
 const DELETED_VALUES: u64 = 0;
+/// The first bytes of the parts of values. Ids ascend, so new parts sort behind the old.
+pub(super) const OF_VALUES: Range<u8> = PARTS + 1..FIELD_DEADLINES;
 
 /// The byte in front of a part, at the offset where a key's value has its type.
 pub(super) const PART_HEAD: &[u8] = &[9];

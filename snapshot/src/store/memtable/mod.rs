@@ -263,7 +263,12 @@ impl Memtable {
     /// Takes the keys of a span out. Whole segments are answered, to be freed later.
     pub(super) fn take_span(&mut self, (start, end): Span<'_>) -> Vec<Segment> {
         let mut taken = Vec::new();
-        for number in 0..self.partitions.len() {
+        let only = self
+            .stretch_of(start)
+            .zip(end)
+            .filter(|(stretch, end)| end.starts_with(stretch))
+            .map(|_| self.partition_of(start));
+        for number in (0..self.partitions.len()).filter(|number| only.is_none_or(|only| only == *number)) {
             let Some([first, last]) = self.partitions[number].segments_of((start, end)) else { continue };
             let [keeps_first, keeps_last] = [first, last].map(|at| {
                 self.with_segment((number, at), |segment| {

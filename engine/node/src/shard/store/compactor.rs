@@ -150,9 +150,9 @@ impl<D: Disk> Compactor<D> {
         state: &mut GroupFiles,
         merges: Merges,
     ) {
-        let (Some(manifest), Some(ranges)) = (
+        let (Some(manifest), Some((ranges, apart))) = (
             files.folder().manifest(replica.group()),
-            replica.machine().with_store(|store| store.saved_ranges()),
+            replica.machine().with_store(|store| (store.saved_ranges(), store.apart())),
         ) else {
             return;
         };
@@ -194,6 +194,7 @@ impl<D: Disk> Compactor<D> {
             spared_bytes: space.spared_bytes(),
             granted_bytes: if reclaims && state.room_bytes >= state.stored_bytes { inputs.sum() } else { 0 },
             ranges,
+            apart: if bytes > file_bytes { apart } else { 0..0 },
         };
         tracing::debug!(target: "ringraft::snapshots", group = %manifest.group, ?runs, ?sizes, "a compaction begins");
         (self.count, state.awaits_compaction) = (self.count + 1, state.awaits_compaction || is_all);

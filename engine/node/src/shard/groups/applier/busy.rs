@@ -1,7 +1,7 @@
 //! Busy replicas: those whose state machine is in a paused task.
 //!
 //! A busy replica goes on in Raft: it sends heartbeats, takes entries and votes. It applies nothing else, and as a
-//! leader it holds new requests. Each turn begins with a slice of its task. Other groups are served as always.
+//! leader it holds new requests, but for reads that pass a long read. Each turn begins with a slice of its task. Other groups are served as always.
 //!
 //! Time that a group spends on long work does not count against its requests: they fail only after a whole deadline
 //! without such work. A leader tells the other nodes of its work, for the requests that they have forwarded.
@@ -48,7 +48,7 @@ impl<D: Disk> Applier<'_, D> {
             .get_mut(replica.group())
             .into_iter()
             .for_each(|group| group.router.note_work(now, self.turn));
-        if bytes.is_some() && replica.needs_blocks() {
+        if bytes.is_some() && (replica.needs_blocks() || replica.holds_cold_writes()) {
             self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
         bytes

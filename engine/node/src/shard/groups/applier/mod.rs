@@ -49,6 +49,8 @@ impl<D: Disk> Applier<'_, D> {
                     && (replica.group().0 == 0 || !self.turn.directory.machine.is_in_doubt())
                 {
                     bytes += self.apply_one(number, are_memtables_full);
+                } else {
+                    replica.serve_passing(&mut self.turn.answers);
                 }
                 self.follow_applying(number, are_memtables_full);
             }
@@ -97,15 +99,7 @@ impl<D: Disk> Applier<'_, D> {
             &mut self.turn.answers,
             &mut self.groups.slices,
         ) {
-            Applying::Done => {
-                if replica.probe_uncommitted(
-                    self.log,
-                    self.turn.directory.level(),
-                    self.turn.answers.lookups(),
-                ) {
-                    self.groups.outputs.push_back(Output::NeedsBlocks(number));
-                }
-            }
+            Applying::Done => {}
             Applying::More => self.turn.has_more = true,
             Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
             Applying::NotCached(first) => {

@@ -5,6 +5,7 @@ use runtime::Disk;
 
 use super::Intake;
 use crate::request::{Kind, Offer, Outcome, encoded};
+use crate::shard::groups::Output;
 use crate::shard::groups::leader::Leader;
 use crate::shard::groups::replica::leading::Led;
 use crate::shard::groups::router::Cause;
@@ -21,8 +22,7 @@ impl<D: Disk> Intake<'_, D> {
         if self.groups[number].has_stopped() {
             return self.lead_stopped(number, requests);
         }
-        if self.groups[number].is_busy() || self.groups[number].leader().is_some_and(Leader::has_handed_over)
-        {
+        if self.groups[number].leader().is_some_and(Leader::has_handed_over) {
             return 0;
         }
         if self.peers.has_newer_setup(self.turn) && self.groups[number].group() != GroupId(0) {
@@ -30,12 +30,24 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.lacked_room = true;
             return 0;
         }
+        if self.groups[number].is_busy() {
+            let (replica, now) = (&mut self.groups[number], self.turn.now);
+            let unix_ms = replica.unix_ms(self.peers, now);
+            return replica.lead_passing((now, unix_ms), self.log, requests);
+        }
         if !(self.keep_time(number) && self.groups[number].knows_locks())
             && requests.iter().any(|(head, _)| head.kind != Kind::Control)
         {
             self.groups[number].await_log();
             return 0;
         }
+        let requests = match self.groups[number].expects_cold_writes() {
+            false => requests,
+            true => match self.count_loaded(number, requests) {
+                0 => return 0,
+                count => &requests[..count],
+            },
+        };
         match self.groups[number].has_locks() {
             true => self.lead_past_locks(number, requests),
             false => self.lead_free(number, requests),
@@ -66,6 +78,23 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.wake_by(ready_at);
         }
         led
+    }
+
+    /// How many requests stand before the first write that must wait for its blocks.
+    #[cold]
+    fn count_loaded(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let replica = &mut self.groups.replicas[number];
+        let was_holding = replica.holds_cold_writes();
+        let count = replica.count_loaded(requests, self.turn.directory.level(), self.turn.answers.lookups());
+        if replica.holds_cold_writes() && !was_holding {
+            self.groups.outputs.push_back(Output::NeedsBlocks(number));
+        }
+        self.groups.note_busy(number);
+        if count < requests.len() {
+            self.no_room(number);
+            self.turn.has_more |= !was_holding;
+        }
+        count
     }
 
     /// Leads requests that meet no lock, as far as there is room, and returns how many.

@@ -248,7 +248,18 @@ impl<D: Disk> Intake<'_, D> {
                 .for_each(|it| self.turn.answers.retry(it.offer(), Retry::NotLeader));
             let has_room = some.is_empty() || back > 0 || replica.as_deref().is_some_and(Replica::has_woken);
             router.put_back(some, rest);
-            let has_reads = !has_room && router.cause() == Cause::Slowed && router.put_reads_first();
+            let has_reads = !has_room
+                && match replica.as_deref().filter(|replica| replica.is_passable()) {
+                    Some(busy) => {
+                        let unix_ms = busy.unix_ms(self.peers, self.turn.now);
+                        router.put_reads_first(|read| busy.lets_pass(read.offer(), unix_ms))
+                    }
+                    None => {
+                        (router.cause() == Cause::Slowed
+                            || replica.as_deref().is_some_and(Replica::holds_cold_writes))
+                            && router.put_reads_first(|_| true)
+                    }
+                };
             if !has_room && !has_reads {
                 return;
             }

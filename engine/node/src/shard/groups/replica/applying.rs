@@ -192,7 +192,7 @@ impl Replica {
             if fate == EntryFate::Apply && entry.kind == EntryKind::Command {
                 if !self.apply_command((&entry, self.writer_of(router, &entry)), bytes, level, answers) {
                     if self.needs_blocks() {
-                        self.probe_behind_miss(bytes, level, answers.lookups());
+                        self.probe_entries(bytes, level, answers.lookups());
                     }
                     return false;
                 }

@@ -2,6 +2,8 @@
 //!
 //! Panics are caught. If one leaves the state unknown, that group stops on this node, and all others go on.
 
+use std::rc::Rc;
+
 use raft::Index;
 use raft::{EntryId, GroupId};
 use runtime::Disk;
@@ -12,6 +14,7 @@ use snapshot::{
 use snapshot::{Item, Store};
 
 use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
+use crate::base::health::Doing;
 use crate::members::Members;
 
 /// Makes the empty machines of a node.
@@ -30,7 +33,7 @@ impl Machines {
             GroupId(0) => {
                 Machine::Members(Box::new(Members { setup: self.setup.clone(), ..Members::default() }))
             }
-            _ => Machine::User((self.apps)(group)),
+            _ => Machine::User(Rc::new((self.apps)(group))),
         }
     }
 }
@@ -38,17 +41,20 @@ impl Machines {
 /// The longest reason of a stop. A longer one is cut.
 const REASON_CHARS_MAX: usize = 400;
 
+/// An application. The box keeps the pointer thin.
+type SharedApp = Rc<Box<dyn App>>;
+
 /// The state machine of one replica. Its type is erased, so that the shard is compiled once with this crate
 /// and not again for each user's machine.
 pub(crate) enum Machine {
-    /// A group that holds the user's state.
-    User(Box<dyn App>),
+    /// A group that holds the user's state. Only a long read shares it.
+    User(SharedApp),
     /// Group 0.
     Members(Box<Members>),
     /// The group has stopped on this node. Its state is dropped, and never read, flushed or sent.
     Stopped(Stop),
-    /// A [task](super::task) has the machine, and no other call reaches it. The end of a flush waits here.
-    Lent(Option<Box<FlushEnd>>),
+    /// A [task](super::task) has the machine, and no other call reaches it, unless it is [shared](Machine::shared). The end of a flush waits here.
+    Lent(Option<Box<FlushEnd>>, Option<SharedApp>),
 }
 
 /// Why a group has stopped on this node.
@@ -65,8 +71,8 @@ impl Machine {
     #[cfg(feature = "simulation")]
     pub(crate) fn user(&mut self) -> Option<&mut dyn App> {
         match self {
-            Machine::User(machine) => Some(&mut **machine),
-            Machine::Members(_) | Machine::Stopped(_) | Machine::Lent(_) => None,
+            Machine::User(machine) => Some(&mut **Rc::get_mut(machine)?),
+            Machine::Members(_) | Machine::Stopped(_) | Machine::Lent(..) => None,
         }
     }
 
@@ -74,7 +80,7 @@ impl Machine {
     pub(crate) fn members(&self) -> Option<&Members> {
         match self {
             Machine::Members(members) => Some(members),
-            Machine::User(_) | Machine::Stopped(_) | Machine::Lent(_) => None,
+            Machine::User(_) | Machine::Stopped(_) | Machine::Lent(..) => None,
         }
     }
 
@@ -82,7 +88,7 @@ impl Machine {
     pub(crate) fn stop(&self) -> Option<&Stop> {
         match self {
             Machine::Stopped(stop) => Some(stop),
-            Machine::User(_) | Machine::Members(_) | Machine::Lent(_) => None,
+            Machine::User(_) | Machine::Members(_) | Machine::Lent(..) => None,
         }
     }
 
@@ -90,9 +96,11 @@ impl Machine {
     /// `None`: the group has stopped, or the machine is lent.
     pub(crate) fn change<R>(&mut self, change: impl FnOnce(&mut dyn App) -> R) -> Option<R> {
         let machine: &mut dyn App = match self {
-            Machine::User(machine) => &mut **machine,
+            Machine::User(machine) => {
+                &mut **Rc::get_mut(machine).expect("a task that only reads changes nothing")
+            }
             Machine::Members(members) => &mut **members,
-            Machine::Stopped(_) | Machine::Lent(_) => return None,
+            Machine::Stopped(_) | Machine::Lent(..) => return None,
         };
         match caught(|| change(machine)) {
             Ok(result) => Some(result),
@@ -107,9 +115,9 @@ impl Machine {
     #[inline]
     pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&dyn App) -> R) -> Option<R> {
         let machine: &dyn App = match self {
-            Machine::User(machine) => &**machine,
+            Machine::User(machine) => &***machine,
             Machine::Members(members) => &**members,
-            Machine::Stopped(_) | Machine::Lent(_) => return None,
+            Machine::Stopped(_) | Machine::Lent(..) => return None,
         };
         caught(|| inspect(machine)).ok()
     }
@@ -129,14 +137,24 @@ impl Machine {
     }
 
     /// Gives the machine to a task.
-    pub(crate) fn lend(&mut self) -> Machine {
-        std::mem::replace(self, Machine::Lent(None))
+    pub(crate) fn lend(&mut self, doing: Doing) -> Machine {
+        let shared = if let (Machine::User(machine), Doing::Reading(_)) = (&*self, doing) {
+            Some(Rc::clone(machine))
+        } else {
+            None
+        };
+        std::mem::replace(self, Machine::Lent(None, shared))
+    }
+
+    /// The application, while it is lent to a task that only reads.
+    pub(crate) fn shared(&self) -> Option<&dyn App> {
+        if let Machine::Lent(_, Some(machine)) = self { Some(&***machine) } else { None }
     }
 
     /// Takes the machine back from a task. False: a snapshot or a stop has replaced it meanwhile.
     #[inline]
     pub(crate) fn give_back(&mut self, machine: Machine) -> bool {
-        let Machine::Lent(flush_end) = self else { return false };
+        let Machine::Lent(flush_end, _) = self else { return false };
         let flush_end = flush_end.take();
         *self = machine;
         if let Some(end) = flush_end {
@@ -167,6 +185,15 @@ impl Machine {
     #[inline]
     pub(crate) fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Option<Ran> {
         self.inspect(|machine| machine.query(query, in_task, reply))
+    }
+
+    /// Writes the time into a query, also beside a long read.
+    #[inline]
+    pub(crate) fn stamp_query(&self, query: &mut [u8], unix_ms: u64) {
+        match self.shared() {
+            Some(machine) => _ = caught(|| machine.stamp(query, unix_ms)),
+            None => _ = self.inspect(|machine| machine.stamp(query, unix_ms)),
+        }
     }
 
     /// Applies a command. After [`Ran::Unknown`] the group has stopped at it.
@@ -271,7 +298,7 @@ impl Machine {
     }
 
     pub(crate) fn end_flush(&mut self, end: FlushEnd) {
-        if let Machine::Lent(flush_end) = self {
+        if let Machine::Lent(flush_end, _) = self {
             return *flush_end = Some(Box::new(end));
         }
         self.change(|machine| match end {
@@ -290,7 +317,7 @@ impl Machine {
 
     /// The maintenance that is left. That of a lent machine counts as due, so that no flush begins.
     pub(crate) fn maintenance(&self) -> Maintenance {
-        if matches!(self, Machine::Lent(_)) {
+        if matches!(self, Machine::Lent(..)) {
             return Maintenance::Due;
         }
         self.inspect(|machine| machine.maintenance_left()).unwrap_or(Maintenance::Done)
@@ -344,8 +371,9 @@ mod tests {
 
     #[test]
     fn a_panic_stops_the_machine_if_it_may_have_changed() {
-        let mut machine =
-            Machine::User(crate::compat::StateMachine::into_app(Box::new(Simple::from(Panicky::default()))));
+        let mut machine = Machine::User(Rc::new(crate::compat::StateMachine::into_app(Box::new(
+            Simple::from(Panicky::default()),
+        ))));
         let pass =
             || Pass { in_task: false, level: crate::base::level::Level::FIRST, blocks: None, writer: None };
         let id = |index| EntryId::new(Term(1), Index(index));

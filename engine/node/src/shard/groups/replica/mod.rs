@@ -21,6 +21,7 @@ mod locking;
 pub(crate) mod machine;
 mod measuring;
 pub(crate) mod metadata;
+mod passing;
 mod probing;
 mod reading;
 mod reads;
@@ -107,8 +108,7 @@ pub(crate) struct Replica {
     growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    /// The indexes of the entries that are to be probed before they commit.
-    unprobed: std::ops::Range<u64>,
+    cold_writes: probing::ColdWrites,
 
     /// The writes that wait for their entries to be applied.
     waiters: Waiters,
@@ -208,7 +208,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
-            unprobed: 0..0,
+            cold_writes: probing::ColdWrites::None,
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,
             room: Room::default(),

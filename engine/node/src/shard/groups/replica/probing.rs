@@ -1,8 +1,10 @@
-//! Runs entries before their time, only to request the blocks that they will miss. Those are then loaded together, and beside the sync.
+//! Runs writes before their time, only to request the blocks that they will miss.
+//!
+//! A committed entry that misses a block holds up its group. So while writes miss, a leader loads their blocks before it appends them,
+//! and reads pass them meanwhile.
 
 use raft::{Check, Entry, EntryKind, Index};
-use raftlog::{Cached, Log};
-use runtime::{Buffer, Disk};
+use runtime::Buffer;
 use snapshot::Lookups;
 
 use super::Replica;
@@ -11,68 +13,108 @@ use super::task::Ended;
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
+use crate::request::{Class, Kind, Offer, encoded};
 
-/// After a miss this many further entries are probed before they commit. Writes that miss nothing thus run once.
-const ENTRIES_AFTER_MISS: u64 = 256;
-/// The most that one turn probes.
-const PROBED_BYTES_MAX: usize = 32 << 10;
+/// After a miss the writes of this many further entries are probed. Writes to resident keys thus pay nothing.
+const ENTRIES_AFTER_MISS: u64 = 1024;
+/// The most writes whose blocks are loaded at a time.
+const WRITES_MAX: usize = 256;
+
+/// How a leader takes its next plain writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ColdWrites {
+    /// At once.
+    None,
+    /// After a probe, until its log has this index.
+    Expected(Index),
+    /// This many wait for their blocks, which this round loads once it has begun.
+    Loading(usize, Option<u64>),
+    /// This many have had their round.
+    Loaded(usize),
+}
+
+impl ColdWrites {
+    pub(super) fn await_round(&mut self, round: u64) {
+        if let ColdWrites::Loading(_, awaited @ None) = self {
+            *awaited = Some(round);
+        }
+    }
+
+    /// Returns whether it has waited for the round.
+    pub(super) fn end_round(&mut self, round: u64) -> bool {
+        let ColdWrites::Loading(count, awaited) = *self else { return false };
+        (awaited == Some(round)).then(|| *self = ColdWrites::Loaded(count)).is_some()
+    }
+}
+
+fn is_plain_write((head, _): &Offer<'_>) -> bool {
+    head.kind == Kind::Write && head.reply_to.class() == Class::PlainWrite
+}
 
 impl Replica {
-    /// Probes some entries of `bytes` behind the next one, which has missed a block.
-    pub(super) fn probe_behind_miss(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
-        runtime::mark!("apply.cold");
-        self.unprobed.end = self.raft.last().0 + ENTRIES_AFTER_MISS;
-        self.probe(vec![bytes.clone()], (self.raft.applied_index().next(), PROBED_MAX), level, lookups);
-    }
-
-    /// Probes the entries that are on their way to the disk, while writes miss blocks. Returns whether blocks are wanted.
     #[inline]
-    pub(crate) fn probe_uncommitted<D: Disk>(
-        &mut self,
-        log: &Log<D>,
-        level: Level,
-        lookups: &Lookups,
-    ) -> bool {
-        if self.unprobed.is_empty()
-            || self.is_busy()
-            || self.has_stopped()
-            || self.skips.needs_checks()
-            || runtime::mutant!("write.loads_after_commit")
-        {
-            return false;
-        }
-        let (first, mut slices) = (self.raft.committed().next().max(Index(self.unprobed.start)), Vec::new());
-        self.unprobed.start = first.0;
-        if first > log.visible(self.group) {
-            return false;
-        }
-        let Cached::Hit { last, .. } =
-            log.cached(self.group, first, self.raft.last(), PROBED_BYTES_MAX, &mut slices)
-        else {
-            return false;
-        };
-        let before = lookups.wanted_bytes();
-        self.probe(slices, (first.previous(), usize::MAX), level, lookups);
-        let has_missed = lookups.wanted_bytes() > before;
-        runtime::mark!("write.loads_ahead", has_missed);
-        self.unprobed = last.0 + 1..if has_missed { last.0 + ENTRIES_AFTER_MISS } else { self.unprobed.end };
-        has_missed
+    pub(crate) fn expects_cold_writes(&self) -> bool {
+        self.cold_writes != ColdWrites::None
     }
 
-    /// Probes up to `count` commands behind the entry `after`.
-    fn probe(
-        &mut self,
-        slices: Vec<Buffer>,
-        (after, count): (Index, usize),
-        level: Level,
-        lookups: &Lookups,
-    ) {
-        self.start_task(lookups, Doing::Applying(self.group, after), move |worker, lookups| {
-            let all =
-                slices.iter().flat_map(|bytes| raft::entries(bytes, Check::Shape).filter_map(Result::ok));
-            for Entry { id, command, .. } in
-                all.filter(|entry| entry.id.index > after && entry.kind == EntryKind::Command).take(count)
-            {
+    pub(crate) fn holds_cold_writes(&self) -> bool {
+        matches!(self.cold_writes, ColdWrites::Loading(..))
+    }
+
+    fn expect_cold_writes(&mut self) {
+        self.cold_writes = ColdWrites::Expected(Index(self.raft.last().0 + ENTRIES_AFTER_MISS));
+    }
+
+    /// How many of these requests need not wait for blocks. It may start a task.
+    pub(crate) fn count_loaded(&mut self, requests: &[Offer<'_>], level: Level, lookups: &Lookups) -> usize {
+        let mut places = (0..requests.len()).filter(|place| is_plain_write(&requests[*place])).peekable();
+        let writes = match self.cold_writes {
+            _ if places.peek().is_none() => 0,
+            ColdWrites::Loading(..) => 0,
+            ColdWrites::Loaded(count) => {
+                self.expect_cold_writes();
+                count
+            }
+            ColdWrites::Expected(until) if self.raft.last() < until => {
+                let writes =
+                    Vec::from_iter(places.clone().take(WRITES_MAX).map(|place| encoded(requests[place].1)));
+                let (count, before) = (writes.len(), lookups.wanted_bytes());
+                self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
+                    for write in writes {
+                        lookups.look_ahead(1, || {
+                            worker.machine.inspect(|machine| machine.look_ahead(Ahead::Keys(level, &write)))
+                        });
+                    }
+                    Ended::Probed
+                });
+                if self.is_busy() || lookups.wanted_bytes() > before {
+                    runtime::mark!("write.loads_ahead");
+                    self.cold_writes = ColdWrites::Loading(count, None);
+                    return 0;
+                }
+                count
+            }
+            ColdWrites::None | ColdWrites::Expected(_) => {
+                self.cold_writes = ColdWrites::None;
+                requests.len()
+            }
+        };
+        places.nth(writes).unwrap_or(requests.len())
+    }
+
+    /// Probes the entries of `bytes` behind the next one, which has missed a block.
+    pub(super) fn probe_entries(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
+        runtime::mark!("apply.cold");
+        if matches!(self.cold_writes, ColdWrites::None | ColdWrites::Expected(_))
+            && !runtime::mutant!("write.loads_after_commit")
+        {
+            self.expect_cold_writes();
+        }
+        let (bytes, next) = (bytes.clone(), self.raft.applied_index().next());
+        self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
+            let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);
+            let later = later.filter(|entry| entry.id.index > next && entry.kind == EntryKind::Command);
+            for Entry { id, command, .. } in later.take(PROBED_MAX) {
                 lookups.look_ahead(1, || {
                     worker.machine.inspect(|machine| machine.look_ahead(Ahead::Blocks(id, level, command)))
                 });

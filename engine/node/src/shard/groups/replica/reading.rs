@@ -78,16 +78,20 @@ impl Replica {
     /// Notes the round that loads the blocks which it has missed so far.
     pub(crate) fn await_round(&mut self, round: u64) {
         self.reads.await_round(round);
+        if !self.is_busy() {
+            self.cold_writes.await_round(round);
+        }
     }
 
     /// Ends a round. False: nothing has changed for it, and another of its rounds is under way.
     pub(crate) fn end_round(&mut self, round: u64) -> bool {
+        let has_writes = self.cold_writes.end_round(round);
         // The answer of a paused query counts only if its read is still the first.
         if self.is_busy() {
             self.reads.forget_round(round);
             return true;
         }
-        self.reads.end_round(round) || !self.reads.has_cold()
+        self.reads.end_round(round) || has_writes || !self.reads.has_cold()
     }
 
     /// Answers the read whose task was paused, if it still waits.

@@ -84,6 +84,10 @@ pub(crate) fn start(
         let ended = call(&mut worker, &own_lookups);
         (worker, ended)
     });
+    // A lookup in cold files takes ten times as long as its units say.
+    if matches!(doing, Doing::Reading(_)) && lookups.may_miss() {
+        task.pause_often();
+    }
     match task.resume() {
         Some(ended) => Ok(ended),
         None => Err(Box::new(Paused {

@@ -29,7 +29,7 @@ impl Replica {
         call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
     ) -> Option<Ended> {
         let reply = std::mem::take(&mut self.reply);
-        let worker = Worker { machine: self.machine.lend(), attempts: self.attempts, reply };
+        let worker = Worker { machine: self.machine.lend(doing), attempts: self.attempts, reply };
         match task::start(&self.pulse, lookups, doing, worker, call) {
             Ok((worker, ended)) => self.give_back(worker).then_some(ended),
             Err(paused) => {

@@ -236,17 +236,19 @@ impl Router {
         }
     }
 
-    /// Lets independent reads overtake the held requests of other connections, and returns whether any do.
-    pub(crate) fn put_reads_first(&mut self) -> bool {
+    /// Lets the independent reads that `can_go` overtake the held requests of other connections, and returns whether any do.
+    pub(crate) fn put_reads_first(&mut self, can_go: impl Fn(&Request) -> bool) -> bool {
         if !std::mem::take(&mut self.has_new_reads) || runtime::mutant!("read.waits_for_slowed_writes") {
             return false;
         }
         // A write may still be held when its client has been told of a timeout.
         let mut writers = std::collections::BTreeSet::new();
-        let (reads, others): (VecDeque<_>, _) = self.held.drain(..).partition(|Request { head, .. }| {
-            writers.extend((!head.reply_to.is_independent()).then(|| head.reply_to.connection_name()));
-            head.reply_to.is_independent() && !writers.contains(&head.reply_to.connection_name())
-        });
+        let (reads, others): (VecDeque<_>, _) =
+            self.held.drain(..).partition(|request @ Request { head, .. }| {
+                let goes = head.reply_to.is_independent() && can_go(request);
+                writers.extend((!goes).then(|| head.reply_to.connection_name()));
+                goes && !writers.contains(&head.reply_to.connection_name())
+            });
         let has_reads = !reads.is_empty();
         self.held.extend(reads.into_iter().chain(others));
         has_reads

@@ -22,7 +22,7 @@ pub(crate) struct File {
 
 /// The files that a start has found outside all checkpoints.
 pub(super) enum Found {
-    /// A job reads their ends. Senders wait for it.
+    /// A job verifies them, which is faster than a transfer. Senders wait for it.
     Opening,
     /// They are kept until this time.
     Open(Vec<File>, Time),
@@ -42,10 +42,11 @@ impl Found {
         jobs.spawn(async move {
             let mut found = Vec::new();
             for guard in guards {
-                let opened = FileStream::open(&disk, &folder.path(guard.name())).await;
-                found.extend(
-                    opened.map(|file| File { reference: file.summary().reference(guard.name()), guard }),
-                );
+                if let Ok(mut file) = FileStream::open(&disk, &folder.path(guard.name())).await
+                    && file.verify().await.is_ok()
+                {
+                    found.push(File { reference: file.summary().reference(guard.name()), guard });
+                }
             }
             found
         });
@@ -58,9 +59,12 @@ impl Found {
         files.extract_if(.., |file| file.reference.name.group == group).collect()
     }
 
-    /// Lets go of the files that no transfer will ask for.
-    pub(super) fn review(&mut self, now: Time, groups: &Groups) {
+    /// Lets go of the files that no transfer will ask for. While it `is_receiving`, their sender may wait for a place.
+    pub(super) fn review(&mut self, now: Time, groups: &Groups, is_receiving: bool) {
         let Found::Open(files, until) = self else { return };
+        if is_receiving {
+            *until = now + KEEP_FOR;
+        }
         files.retain(|File { reference: FileReference { name, .. }, .. }| {
             now < *until
                 && groups

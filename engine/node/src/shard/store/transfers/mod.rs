@@ -99,7 +99,8 @@ impl<D: Disk> Transfers<D> {
     }
 
     pub(super) fn review(&mut self, now: Time, groups: &Groups) {
-        self.receives.found.review(now, groups);
+        let is_receiving = self.is_receiving();
+        self.receives.found.review(now, groups, is_receiving);
     }
 
     /// Advances every transfer, and publishes their progress.

@@ -446,7 +446,10 @@ impl<D: Disk> Receives<D> {
                 files.push(file);
                 let manifest = local_manifest(manifest, &files)?;
                 // Each file was verified when it arrived, so only a snapshot that stays resident is worth reading again.
-                let is_whole = manifest.plain_bytes() <= loader.cache.bytes_max();
+                let others_bytes = loader.folder.plain_bytes()
+                    - loader.folder.manifest(group).map_or(0, |own| own.plain_bytes());
+                let is_whole =
+                    manifest.plain_bytes().saturating_add(others_bytes) <= loader.cache.bytes_max();
                 let loaded = machine.open(&loader, &manifest, OpenMode { is_whole, rests: true }).await;
                 loaded.map_err(|error| LoadError::from(error).to_string())?;
                 let guards = files.into_iter().map(|file| file.guard).collect();

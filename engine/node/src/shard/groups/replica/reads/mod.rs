@@ -10,7 +10,7 @@
 //!   read ran, and is taken back if the lease has ended by then.
 //!
 //! An [independent](crate::request::Class) read may pass the plain writes that were not committed at its arrival, and
-//! the reads that wait for those. No read of its connection passes it, and others only while it is `cold`.
+//! the reads that wait for those. No read of its connection passes it, and others only while it is `cold` or its task has paused.
 
 pub(super) mod cold;
 
@@ -97,6 +97,7 @@ struct WaitingRead {
     confirmation: Confirmation,
     /// How often it has been cold.
     misses: u8,
+    has_tried_passing: bool,
     position: Position,
     start: usize,
     end: usize,
@@ -186,6 +187,7 @@ impl ReadQueue {
             number,
             confirmation,
             misses: 0,
+            has_tried_passing: false,
             position,
             start,
             end: line.bytes.len(),
@@ -267,6 +269,51 @@ impl ReadQueue {
         }
         self.trim();
         true
+    }
+
+    /// Whether reads may pass the postponed one. One that has tried to pass itself is not passed, so that held requests get their turn.
+    pub(crate) fn is_passable(&self) -> bool {
+        self.independent
+            .reads
+            .front()
+            .is_some_and(|read| read.number == self.postponed && !read.has_tried_passing)
+    }
+
+    /// Offers each proven read behind the postponed one to `answer` once, with its time. That returns whether it has answered.
+    pub(crate) fn pass_postponed(
+        &mut self,
+        applied: Index,
+        mut answer: impl FnMut(ReplyTo, &[u8], u64) -> bool,
+    ) {
+        let Line { reads, bytes, .. } = &mut self.independent;
+        let mut waiting = Vec::from_iter(reads.front().map(|read| read.head.reply_to.connection_name()));
+        while waiting.len() < cold::PROBED_MAX
+            && let Some(read) = reads.get_mut(waiting.len())
+        {
+            let name = read.head.reply_to.connection_name();
+            let is_proven = match read.confirmation {
+                Confirmation::Round(id) => self.confirmed >= Some(id),
+                Confirmation::Witness => true,
+                // Its answer could be taken back.
+                Confirmation::Lease(_) => {
+                    read.has_tried_passing = true;
+                    false
+                }
+            };
+            let is_due = is_proven
+                && read.position.visible <= applied
+                && !waiting.contains(&name)
+                && !self.cold.contains_key(&name);
+            if is_due
+                && !std::mem::replace(&mut read.has_tried_passing, true)
+                && answer(read.head.reply_to, &bytes[read.start..read.end], read.position.unix_ms)
+            {
+                runtime::mark!("read.passes_long_read");
+                self.answered.extend(reads.remove(waiting.len()).map(|read| read.head.deadline));
+            } else {
+                waiting.push(name);
+            }
+        }
     }
 
     /// Takes the deadlines of the reads that were answered since the last call.
