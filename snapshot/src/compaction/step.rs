@@ -37,6 +37,15 @@ pub struct Terms {
     pub apart: Range<u8>,
 }
 
+impl Terms {
+    /// How a file is built. One that `is_apart` gets the final compression at once, so that it need not be written again.
+    fn spec_of(&self, is_apart: bool) -> BuildSpec {
+        let encoding =
+            if is_apart && self.spec.encoding.compresses() { Encoding::Zstd } else { self.spec.encoding };
+        BuildSpec { encoding, ..self.spec.clone() }
+    }
+}
+
 /// A step that is about to run.
 #[derive(Debug)]
 pub struct Step {
@@ -106,7 +115,7 @@ impl Step {
                     None => output.insert(
                         Output::create(
                             Slot::lent(disk, &self.dir, self.name),
-                            terms.spec.clone(),
+                            terms.spec_of(is_apart),
                             terms.spared_bytes,
                             terms.granted_bytes,
                         )
@@ -144,9 +153,7 @@ impl Step {
         let Terms { spec, file_bytes, ranges, .. } = &*self.terms;
         let end = [summary.last_key.as_deref().unwrap_or_default(), &[0]].concat();
         let span = (summary.first_key.as_deref().unwrap_or_default(), Some(&end[..]));
-        let is_incompressible = summary.encoding.compresses() && file.bytes >= file.plain_bytes / 16 * 15;
-        (summary.encoding == spec.encoding
-            || spec.encoding.compresses() && (summary.encoding > spec.encoding || is_incompressible))
+        (summary.encoding == spec.encoding || spec.encoding.compresses() && summary.encoding > spec.encoding)
             && summary.encoding != Encoding::Padded
             && file.bytes.max(file.plain_bytes / READ_TIMES_MAX) >= file_bytes / 2
             && !(self.drops_tombstones && summary.has_tombstones)

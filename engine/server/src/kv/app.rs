@@ -466,6 +466,7 @@ impl Kv {
                 may_have_parts |=
                     self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
             } else {
+                runtime::pulse::work(super::keys::STEP_UNITS);
                 self.owned(&map_key(position, key));
             }
         });

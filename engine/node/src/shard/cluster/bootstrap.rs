@@ -59,9 +59,16 @@ impl Bootstrap {
     }
 
     /// Carries out the outputs of [`Former`]. Stops and returns the cluster when it has formed.
+    #[inline]
     pub(super) fn advance(&mut self, turn: &mut Turn, peers: &mut Peers) -> Option<Cluster> {
+        let first = self.former.as_mut()?.take_output()?;
+        self.carry_out(turn, peers, first)
+    }
+
+    #[cold]
+    fn carry_out(&mut self, turn: &mut Turn, peers: &mut Peers, mut output: Output) -> Option<Cluster> {
         loop {
-            match self.former.as_mut()?.take_output()? {
+            match output {
                 Output::Send { to, message } => peers.send_forming(turn.now, to, message),
                 Output::Sync(cluster) => self.store(turn, cluster, STORE_PAUSE_MIN),
                 Output::Formed(cluster) => {
@@ -80,6 +87,7 @@ impl Bootstrap {
                 Output::Notice(Notice::NotMember { .. }) if turn.settings.options.join.is_some() => {}
                 Output::Notice(notice) => tracing::warn!("waiting: {notice}"),
             }
+            output = self.former.as_mut()?.take_output()?;
         }
     }
 

@@ -235,12 +235,18 @@ impl ClusterDriver {
     }
 
     /// On shard 0, after applying: a new version of the members. It is sent to the other shards.
+    #[inline]
     pub(super) fn publish(&mut self, turn: &mut Turn, groups: &Groups) -> Option<Arc<Members>> {
         let members = groups.members().filter(|members| self.published != Some(members.version))?;
+        Some(self.send_members(turn, members))
+    }
+
+    #[cold]
+    fn send_members(&mut self, turn: &mut Turn, members: &Members) -> Arc<Members> {
         self.published = Some(members.version);
         let members = Arc::new(members.clone());
         turn.mesh.send_to_others(turn.shard, || ShardMessage::Members(Arc::clone(&members)));
-        Some(members)
+        members
     }
 
     /// Puts a version of the members in force. False: it is impossible, or older than the one that this node

@@ -41,13 +41,15 @@ impl<D: Disk> Intake<'_, D> {
             self.groups[number].await_log();
             return 0;
         }
-        let requests = match self.groups[number].expects_cold_writes() {
-            false => requests,
-            true => match self.count_loaded(number, requests) {
-                0 => return 0,
-                count => &requests[..count],
-            },
-        };
+        match self.groups[number].expects_cold_writes() {
+            false => self.lead_loaded(number, requests),
+            true => self.lead_cold(number, requests),
+        }
+    }
+
+    /// Leads requests that wait for no block.
+    #[inline]
+    fn lead_loaded(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         match self.groups[number].has_locks() {
             true => self.lead_past_locks(number, requests),
             false => self.lead_free(number, requests),
@@ -80,9 +82,9 @@ impl<D: Disk> Intake<'_, D> {
         led
     }
 
-    /// How many requests stand before the first write that must wait for its blocks.
+    /// Leads the requests before the first write that must wait for its blocks.
     #[cold]
-    fn count_loaded(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+    fn lead_cold(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let replica = &mut self.groups.replicas[number];
         let was_holding = replica.holds_cold_writes();
         let count = replica.count_loaded(requests, self.turn.directory.level(), self.turn.answers.lookups());
@@ -90,11 +92,13 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
         self.groups.note_busy(number);
-        if count < requests.len() {
+        let led = if count > 0 { self.lead_loaded(number, &requests[..count]) } else { 0 };
+        self.groups[number].note_loaded_led(&requests[..led]);
+        if led == count && count < requests.len() {
             self.no_room(number);
             self.turn.has_more |= !was_holding;
         }
-        count
+        led
     }
 
     /// Leads requests that meet no lock, as far as there is room, and returns how many.

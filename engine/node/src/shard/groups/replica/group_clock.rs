@@ -45,6 +45,13 @@ impl GroupClock {
         wall_ms.saturating_add(self.ahead_ms)
     }
 
+    /// Whether the wall clock, which gives the group's time `ms`, has made no step since the last review.
+    pub(crate) fn runs_steadily(&self, now: Time, ms: u64) -> bool {
+        self.last.is_some_and(|(last_ms, at)| {
+            last_ms.saturating_add(now.0.saturating_sub(at.0) / 1000).abs_diff(ms) <= TOLERANCE_MS
+        })
+    }
+
     /// How far the log's time is ahead of the wall clock.
     pub(crate) fn distance_ms(&self) -> u64 {
         self.logged_ms.max(self.stands_ms)

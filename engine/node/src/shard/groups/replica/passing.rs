@@ -32,11 +32,13 @@ impl Replica {
         log: &mut Log<D>,
         requests: &[Offer<'_>],
     ) -> usize {
+        let unix_ms = unix_ms.filter(|ms| self.clock().runs_steadily(now, *ms));
         let count = requests
             .iter()
             .take_while(|request| self.is_passable() && self.lets_pass(**request, unix_ms))
             .count();
         if count > 0 && self.lead(now, unix_ms, log, Writes::Logged, &requests[..count]) == Led::All {
+            self.reads.note_admitted(count);
             count
         } else {
             0

@@ -25,15 +25,17 @@ const WRITES_MAX: usize = 256;
 pub(super) enum ColdWrites {
     /// At once.
     None,
-    /// After a probe, until its log has this index.
-    Expected(Index),
+    /// This many at once, as they were probed. The others after a probe, until its log has this index.
+    Expected { loaded: usize, until: Index },
     /// This many wait for their blocks, which this round loads once it has begun.
     Loading(usize, Option<u64>),
-    /// This many have had their round.
-    Loaded(usize),
 }
 
 impl ColdWrites {
+    fn after_miss(loaded: usize, last: Index) -> ColdWrites {
+        ColdWrites::Expected { loaded, until: Index(last.0 + ENTRIES_AFTER_MISS) }
+    }
+
     pub(super) fn await_round(&mut self, round: u64) {
         if let ColdWrites::Loading(_, awaited @ None) = self {
             *awaited = Some(round);
@@ -41,9 +43,9 @@ impl ColdWrites {
     }
 
     /// Returns whether it has waited for the round.
-    pub(super) fn end_round(&mut self, round: u64) -> bool {
+    pub(super) fn end_round(&mut self, round: u64, last: Index) -> bool {
         let ColdWrites::Loading(count, awaited) = *self else { return false };
-        (awaited == Some(round)).then(|| *self = ColdWrites::Loaded(count)).is_some()
+        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(count, last)).is_some()
     }
 }
 
@@ -61,8 +63,11 @@ impl Replica {
         matches!(self.cold_writes, ColdWrites::Loading(..))
     }
 
-    fn expect_cold_writes(&mut self) {
-        self.cold_writes = ColdWrites::Expected(Index(self.raft.last().0 + ENTRIES_AFTER_MISS));
+    /// Counts the probed writes that it has taken.
+    pub(crate) fn note_loaded_led(&mut self, requests: &[Offer<'_>]) {
+        if let ColdWrites::Expected { loaded, .. } = &mut self.cold_writes {
+            *loaded = loaded.saturating_sub(requests.iter().copied().filter(is_plain_write).count());
+        }
     }
 
     /// How many of these requests need not wait for blocks. It may start a task.
@@ -70,12 +75,11 @@ impl Replica {
         let mut places = (0..requests.len()).filter(|place| is_plain_write(&requests[*place])).peekable();
         let writes = match self.cold_writes {
             _ if places.peek().is_none() => 0,
+            // A decision lasts only for this turn, and may cover writes.
+            _ if self.decisions.ready.is_some() => requests.len(),
             ColdWrites::Loading(..) => 0,
-            ColdWrites::Loaded(count) => {
-                self.expect_cold_writes();
-                count
-            }
-            ColdWrites::Expected(until) if self.raft.last() < until => {
+            ColdWrites::Expected { loaded: loaded @ 1.., .. } => loaded,
+            ColdWrites::Expected { until, .. } if self.raft.last() < until => {
                 let writes =
                     Vec::from_iter(places.clone().take(WRITES_MAX).map(|place| encoded(requests[place].1)));
                 let (count, before) = (writes.len(), lookups.wanted_bytes());
@@ -92,9 +96,10 @@ impl Replica {
                     self.cold_writes = ColdWrites::Loading(count, None);
                     return 0;
                 }
+                self.cold_writes = ColdWrites::Expected { loaded: count, until };
                 count
             }
-            ColdWrites::None | ColdWrites::Expected(_) => {
+            ColdWrites::None | ColdWrites::Expected { .. } => {
                 self.cold_writes = ColdWrites::None;
                 requests.len()
             }
@@ -105,10 +110,8 @@ impl Replica {
     /// Probes the entries of `bytes` behind the next one, which has missed a block.
     pub(super) fn probe_entries(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
         runtime::mark!("apply.cold");
-        if matches!(self.cold_writes, ColdWrites::None | ColdWrites::Expected(_))
-            && !runtime::mutant!("write.loads_after_commit")
-        {
-            self.expect_cold_writes();
+        if !self.expects_cold_writes() && !runtime::mutant!("write.loads_after_commit") {
+            self.cold_writes = ColdWrites::after_miss(0, self.raft.last());
         }
         let (bytes, next) = (bytes.clone(), self.raft.applied_index().next());
         self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {

@@ -85,7 +85,7 @@ impl Replica {
 
     /// Ends a round. False: nothing has changed for it, and another of its rounds is under way.
     pub(crate) fn end_round(&mut self, round: u64) -> bool {
-        let has_writes = self.cold_writes.end_round(round);
+        let has_writes = self.cold_writes.end_round(round, self.raft.last());
         // The answer of a paused query counts only if its read is still the first.
         if self.is_busy() {
             self.reads.forget_round(round);

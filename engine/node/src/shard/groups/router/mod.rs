@@ -242,12 +242,15 @@ impl Router {
             return false;
         }
         // A write may still be held when its client has been told of a timeout.
-        let mut writers = std::collections::BTreeSet::new();
+        let (mut writers, mut last) = (std::collections::BTreeSet::new(), None);
         let (reads, others): (VecDeque<_>, _) =
             self.held.drain(..).partition(|request @ Request { head, .. }| {
-                let goes = head.reply_to.is_independent() && can_go(request);
-                writers.extend((!goes).then(|| head.reply_to.connection_name()));
-                goes && !writers.contains(&head.reply_to.connection_name())
+                let name = head.reply_to.connection_name();
+                let goes = head.reply_to.is_independent() && !writers.contains(&name) && can_go(request);
+                if !goes && last.replace(name) != Some(name) {
+                    writers.insert(name);
+                }
+                goes
             });
         let has_reads = !reads.is_empty();
         self.held.extend(reads.into_iter().chain(others));

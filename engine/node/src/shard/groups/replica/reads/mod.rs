@@ -91,13 +91,23 @@ pub(crate) struct Position {
     pub(crate) unix_ms: u64,
 }
 
+/// How far a read has come past a long one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Passing {
+    InTurn,
+    /// It was queued at a busy leader, perhaps before held requests.
+    Admitted,
+    /// It could not be answered, and waits for the task to end.
+    Refused,
+}
+
 struct WaitingRead {
     head: RequestHead,
     number: u64,
     confirmation: Confirmation,
     /// How often it has been cold.
     misses: u8,
-    has_tried_passing: bool,
+    passing: Passing,
     position: Position,
     start: usize,
     end: usize,
@@ -187,7 +197,7 @@ impl ReadQueue {
             number,
             confirmation,
             misses: 0,
-            has_tried_passing: false,
+            passing: Passing::InTurn,
             position,
             start,
             end: line.bytes.len(),
@@ -276,7 +286,12 @@ impl ReadQueue {
         self.independent
             .reads
             .front()
-            .is_some_and(|read| read.number == self.postponed && !read.has_tried_passing)
+            .is_some_and(|read| read.number == self.postponed && read.passing == Passing::InTurn)
+    }
+
+    /// Notes that the newest `count` reads are to pass.
+    pub(crate) fn note_admitted(&mut self, count: usize) {
+        self.independent.reads.iter_mut().rev().take(count).for_each(|read| read.passing = Passing::Admitted);
     }
 
     /// Offers each proven read behind the postponed one to `answer` once, with its time. That returns whether it has answered.
@@ -295,17 +310,14 @@ impl ReadQueue {
                 Confirmation::Round(id) => self.confirmed >= Some(id),
                 Confirmation::Witness => true,
                 // Its answer could be taken back.
-                Confirmation::Lease(_) => {
-                    read.has_tried_passing = true;
-                    false
-                }
+                Confirmation::Lease(_) => false,
             };
             let is_due = is_proven
                 && read.position.visible <= applied
                 && !waiting.contains(&name)
                 && !self.cold.contains_key(&name);
             if is_due
-                && !std::mem::replace(&mut read.has_tried_passing, true)
+                && std::mem::replace(&mut read.passing, Passing::Refused) != Passing::Refused
                 && answer(read.head.reply_to, &bytes[read.start..read.end], read.position.unix_ms)
             {
                 runtime::mark!("read.passes_long_read");
