@@ -159,13 +159,11 @@ fn released_files_are_converted_on_a_disk_that_is_nearly_half_full() {
 
     node.start();
     let target = node.cluster.address(1).to_string();
-    assert!(
-        std::process::Command::new(node.cluster.binary())
-            .args(["upgrade", "--to", "4", "--target", &target])
-            .status()
-            .unwrap()
-            .success()
-    );
+    let upgrade = std::process::Command::new(node.cluster.binary())
+        .args(["upgrade", "--to", "4", "--target", &target])
+        .output()
+        .unwrap();
+    assert!(upgrade.status.success(), "{upgrade:?}");
     wait_level(&node.cluster, 4);
     node.write((0..KEYS).step_by(3).map(|key| (key, 2)));
     assert!(poll::until(Instant::now() + TIMEOUT, || node.released_bytes() == 0), "{}", node.cluster.log(1));

@@ -9,6 +9,8 @@ use tool::terminal::{output, quantity};
 
 /// How often the level is looked at while it rises.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that a node has after its start to announce its release.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Flags of `ringraft upgrade`.
 #[derive(Debug, Clone, Args)]
@@ -33,6 +35,11 @@ pub struct UpgradeArgs {
 pub fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let targets = args.target.resolve()?;
     let Some(to) = args.to else { return output::print(levels(&status::fetch(&targets)?)) };
+    let announced_by = Instant::now() + args.wait.min(ANNOUNCED_WITHIN);
+    let has_older = |status: Status| status.supports.iter().any(|support| support.level < to);
+    while status::fetch(&targets).is_ok_and(has_older) && Instant::now() < announced_by {
+        std::thread::sleep(ASK_INTERVAL);
+    }
     member::command(&targets, &[b"RINGRAFT", b"UPGRADE", to.to_string().as_bytes()])?;
     let deadline = Instant::now() + args.wait;
     loop {

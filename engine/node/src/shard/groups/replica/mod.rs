@@ -108,7 +108,7 @@ pub(crate) struct Replica {
     growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    cold_writes: probing::ColdWrites,
+    cold_writes: states::ColdWrites,
 
     /// The writes that wait for their entries to be applied.
     waiters: Waiters,
@@ -208,7 +208,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
-            cold_writes: probing::ColdWrites::None,
+            cold_writes: states::ColdWrites::None,
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,
             room: Room::default(),

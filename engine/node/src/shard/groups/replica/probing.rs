@@ -3,51 +3,21 @@
 //! A committed entry that misses a block holds up its group. So while writes miss, a leader loads their blocks before it appends them,
 //! and reads pass them meanwhile.
 
-use raft::{Check, Entry, EntryKind, Index};
+use raft::{Check, Entry, EntryKind};
 use runtime::Buffer;
 use snapshot::Lookups;
 
 use super::Replica;
-use super::reads::cold::PROBED_MAX;
+use super::reads::PROBED_MAX;
+use super::states::ColdWrites;
 use super::task::Ended;
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Class, Kind, Offer, encoded};
 
-/// After a miss the writes of this many further entries are probed. Writes to resident keys thus pay nothing.
-const ENTRIES_AFTER_MISS: u64 = 1024;
 /// The most writes whose blocks are loaded at a time.
 const WRITES_MAX: usize = 256;
-
-/// How a leader takes its next plain writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ColdWrites {
-    /// At once.
-    None,
-    /// This many at once, as they were probed. The others after a probe, until its log has this index.
-    Expected { loaded: usize, until: Index },
-    /// This many wait for their blocks, which this round loads once it has begun.
-    Loading(usize, Option<u64>),
-}
-
-impl ColdWrites {
-    fn after_miss(loaded: usize, last: Index) -> ColdWrites {
-        ColdWrites::Expected { loaded, until: Index(last.0 + ENTRIES_AFTER_MISS) }
-    }
-
-    pub(super) fn await_round(&mut self, round: u64) {
-        if let ColdWrites::Loading(_, awaited @ None) = self {
-            *awaited = Some(round);
-        }
-    }
-
-    /// Returns whether it has waited for the round.
-    pub(super) fn end_round(&mut self, round: u64, last: Index) -> bool {
-        let ColdWrites::Loading(count, awaited) = *self else { return false };
-        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(count, last)).is_some()
-    }
-}
 
 fn is_plain_write((head, _): &Offer<'_>) -> bool {
     head.kind == Kind::Write && head.reply_to.class() == Class::PlainWrite

@@ -4,8 +4,8 @@ use raft::EntryId;
 use snapshot::{Lookups, NotYet};
 
 use super::Replica;
+use super::reads::PROBED_MAX;
 use super::reads::Query;
-use super::reads::cold::PROBED_MAX;
 use super::task::{Ended, Proof};
 use crate::app::{Ahead, Matter, Ran};
 use crate::base::health::Doing;

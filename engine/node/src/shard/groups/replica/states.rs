@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use raft::Index;
 use runtime::Buffer;
 
 use super::task::Paused;
@@ -64,5 +65,37 @@ impl Readiness {
         if *self == Readiness::Ready {
             *self = Readiness::AwaitsBlocks;
         }
+    }
+}
+
+/// After a miss the writes of this many further entries are probed. Writes to resident keys thus pay nothing.
+const ENTRIES_AFTER_MISS: u64 = 1024;
+
+/// How a leader takes its next plain writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ColdWrites {
+    /// At once.
+    None,
+    /// This many at once, as they were probed. The others after a probe, until its log has this index.
+    Expected { loaded: usize, until: Index },
+    /// This many wait for their blocks, which this round loads once it has begun.
+    Loading(usize, Option<u64>),
+}
+
+impl ColdWrites {
+    pub(super) fn after_miss(loaded: usize, last: Index) -> ColdWrites {
+        ColdWrites::Expected { loaded, until: Index(last.0 + ENTRIES_AFTER_MISS) }
+    }
+
+    pub(super) fn await_round(&mut self, round: u64) {
+        if let ColdWrites::Loading(_, awaited @ None) = self {
+            *awaited = Some(round);
+        }
+    }
+
+    /// Returns whether it has waited for the round.
+    pub(super) fn end_round(&mut self, round: u64, last: Index) -> bool {
+        let ColdWrites::Loading(count, awaited) = *self else { return false };
+        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(count, last)).is_some()
     }
 }

@@ -3,11 +3,9 @@
 
 use raft::Index;
 
-use super::{ColdReads, Confirmation, Query, ReadQueue, WaitingRead};
+use super::{ColdReads, Confirmation, PROBED_MAX, Query, ReadQueue, WaitingRead};
 use crate::request::{Class, ReplyTo};
 
-/// How many requests after a block miss are probed, so that the same round loads their blocks.
-pub(crate) const PROBED_MAX: usize = 64;
 /// A read that misses more often holds up its group, so that no other request evicts its blocks.
 const MISSES_MAX: u8 = 12;
 /// No read waits this long for its blocks.

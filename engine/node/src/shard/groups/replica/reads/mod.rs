@@ -12,7 +12,7 @@
 //! An [independent](crate::request::Class) read may pass the plain writes that were not committed at its arrival, and
 //! the reads that wait for those. No read of its connection passes it, and others only while it is `cold` or its task has paused.
 
-pub(super) mod cold;
+mod cold;
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -22,6 +22,9 @@ use raft::{EntryId, Index, ReadId, Time};
 use crate::app::PREFETCHED_MAX;
 use crate::request::lane::ConnectionName;
 use crate::request::{Kind, ReplyTo, Request, RequestHead};
+
+/// How many requests after a block miss are probed, so that the same round loads their blocks.
+pub(crate) const PROBED_MAX: usize = 64;
 
 /// The bytes of answered reads that a queue keeps. A decided read holds its whole reply, whose memory must not stay.
 const BYTES_KEPT_MAX: usize = 1 << 20;
@@ -302,7 +305,7 @@ impl ReadQueue {
     ) {
         let Line { reads, bytes, .. } = &mut self.independent;
         let mut waiting = Vec::from_iter(reads.front().map(|read| read.head.reply_to.connection_name()));
-        while waiting.len() < cold::PROBED_MAX
+        while waiting.len() < PROBED_MAX
             && let Some(read) = reads.get_mut(waiting.len())
         {
             let name = read.head.reply_to.connection_name();
