@@ -20,10 +20,10 @@ pub struct Said {
 pub struct SnapshotLook {
     /// The group.
     pub group: GroupId,
-    /// The files of the newest published snapshot.
-    pub published: Vec<String>,
+    /// The files of the newest published snapshot, by run. A compaction may only move a file to another run.
+    pub published: Vec<Vec<String>>,
     /// The files of each snapshot whose record is not durable yet.
-    pub pending: Vec<Vec<String>>,
+    pub pending: Vec<Vec<Vec<String>>>,
 }
 
 /// A queue's size and limit.

@@ -73,9 +73,9 @@ impl Files {
             // What is published while its own record is on its way came too early. Another record on its way says nothing
             // about it, although the two may share files.
             if !pending.contains(&published) {
-                files.0 = published;
+                files.0 = published.concat();
             }
-            files.1 = pending.concat();
+            files.1 = pending.concat().concat();
         }
     }
 }

@@ -173,7 +173,9 @@ fn files_that_are_open_or_named_must_stay() {
     let removed =
         |name: &str, was_open| [Removed { path: format!("/shard/snapshots/{name}").into(), was_open }];
     let look = |published: &str, pending: &str| {
-        let files = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        let files = |text: &str| {
+            text.split('|').map(|run| run.split_whitespace().map(str::to_owned).collect()).collect()
+        };
         vec![SnapshotLook {
             group: GroupId(1),
             published: files(published),
@@ -200,6 +202,12 @@ fn files_that_are_open_or_named_must_stay() {
         checks.files.removed(place, 2, &removed("new", false));
     });
     assert_eq!(later, None, "superseded, and another start's business");
+    let moved = condemned(|checks| {
+        checks.files.check(place, 1, true, || look("old | kept", "new | kept"));
+        checks.files.check(place, 1, true, || look("new | kept", "new kept"));
+        checks.files.removed(place, 1, &removed("old", false));
+    });
+    assert_eq!(moved, None, "the next record has the same files in other runs");
     let two_on_their_way = |file: &'static str| {
         condemned(|checks| {
             checks.files.check(place, 1, true, || look("old shared", "saved shared, installed shared"));

@@ -379,7 +379,9 @@ impl<D: Disk> Store<D> {
     /// The files that the records of a group name.
     pub(super) fn checkpoint_files(&self, group: raft::GroupId) -> SnapshotLook {
         let files = |manifest: &snapshot::Manifest| {
-            manifest.files().map(|run| run.name.file_name()).collect::<Vec<_>>()
+            Vec::from_iter(
+                manifest.runs.iter().map(|run| Vec::from_iter(run.iter().map(|file| file.name.file_name()))),
+            )
         };
         SnapshotLook {
             group,
