@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use raft::Time;
 use raftlog::{DiskSpace, Log};
 use runtime::Disk;
-use snapshot::{Compacted, FlushError, Manifest, Merges, RangeTombstones, Reach, Step};
+use snapshot::{Compacted, FlushError, Form, Manifest, Merges, RangeTombstones, Reach, Step};
 
 use super::{Built, Checkpoints, Recorded, Source, count_due};
 use crate::base::level::DEAD_BYTES;
@@ -19,6 +19,8 @@ use crate::shard::turn::Turn;
 
 /// A group in a slot move merges no files while the disk has room for this multiple of them.
 const SPARING_ROOM_TIMES: u64 = 4;
+/// A group counts as small up to the size of this many of its smallest files.
+const SMALL_GROUP_FILES: u64 = 16;
 /// How often left-over files are deleted.
 const COLLECT_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 /// Compactions have no limit while a group has more runs than this.
@@ -74,15 +76,20 @@ impl<D: Disk> Checkpoints<D> {
         manifest: Option<&Manifest>,
     ) -> (Merges, Reach) {
         let (files, machine) = (*self.files_of(groups, number), groups[number].machine());
-        // A compaction of a small group would need as much room as a flush that merges all, and writes wait for neither.
-        let is_last_resort = self.space.verdict >= DiskSpace::Low && files.room_bytes >= files.stored_bytes;
+        let form = self.files.form(turn, manifest);
+        // A flush writes one file, and a large file needs its own size as room for the next merge.
+        let suits_one_file =
+            form == Form::Released || files.stored_bytes <= SMALL_GROUP_FILES * self.file_bytes_min;
+        // A compaction of such a group would need as much room as a flush that merges all, and writes wait for neither.
+        let is_last_resort =
+            self.space.verdict >= DiskSpace::Low && suits_one_file && files.room_bytes >= files.stored_bytes;
         let shares = 2 * groups.iter().filter(|replica| replica.group().0 > 0).count().max(1) as u64;
         let reach = match machine.has_store() {
             false => Reach::ALL,
             true => Reach {
                 bytes: if is_last_resort { u64::MAX } else { turn.settings.snapshot_after_bytes / shares },
                 runs: manifest.map_or(0, |manifest| self.compactor.free_runs(number, manifest)),
-                form: self.files.form(turn, manifest),
+                form,
             },
         };
         let has_many_ranges = machine.with_store(|store| {
