@@ -1,16 +1,16 @@
 # shellcheck shell=bash
 # The stages, and the parts of a long run. `.ci/run` reads this file, and docs/internals/testing.md describes it.
 
-short_run=(format python lints library docs tests heavy simulations mutants costs power soak demo)
+short_run=(format python lints library docs tests heavy rounds simulations mutants costs power soak demo)
 
 # A part is a stage, with its argument after a colon. Split a part that takes more than 25 minutes on two cores.
 long_run=(
     format python lints library docs benches costs
     tests:{differential,others}
     heavy:{{1..8}/8,small_node_with_{sets,others}}
-    simulations:{core,strings,types,spanning,moving,placed}
+    simulations:{core,strings,types,spanning,moving,placed,bundled}
     mutants:{1..4}/4
-    power soak demo deploy fuzzing
+    rounds power soak demo deploy fuzzing
 )
 
 # Prints the first argument in a short run, and the second in a long one.
@@ -112,6 +112,13 @@ stage_heavy() {
     run_heavy_tests --exact $names
 }
 
+# Real nodes that bundle every request, and apply every bundle in a round.
+stage_rounds() {
+    export RINGRAFT_ROUNDS=always
+    run_heavy_tests clients:: programs:: every_command:: kill:: watches:: ways_back:: --skip cluster_clients::
+    [[ ! -v RINGRAFT_LONG ]] || stage_soak --shards 3
+}
+
 # The tests of the program `compare`, and each criterion bench once, unmeasured.
 stage_benches() {
     provide_references
@@ -130,7 +137,7 @@ simulate_nodes() {
 stage_simulations() {
     local kind
     build_optimised
-    for kind in ${1:-core strings types spanning moving placed}; do
+    for kind in ${1:-core strings types spanning moving placed bundled}; do
         case $kind in
         core)
             "$optimised/sim" core --from "$seed" --seeds "$(size 2000 10000)"
@@ -141,6 +148,7 @@ stage_simulations() {
         spanning) simulate_nodes --spanning --seeds "$(size 100 2000)" ;;
         moving) simulate_nodes --moving --seeds "$(size 60 1000)" ;;
         placed) simulate_nodes --placed --seeds "$(size 40 1000)" ;;
+        bundled) simulate_nodes --bundled --seeds "$(size 100 2000)" ;;
         esac
     done
 }
@@ -188,7 +196,7 @@ stage_soak() {
     provide_fault_tools
     build_optimised
     build_server
-    "$optimised/soak" --minutes "$(size 1 10)"
+    "$optimised/soak" --minutes "$(size 1 10)" "$@"
 }
 
 stage_demo() {

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""What more shards and the balancer gain, and what a slot move costs.
+"""What the balancer gains, and what a slot move costs.
 
-    benches/balance.py RINGRAFT [spread] [cores] [move] [quiet] [jobs]
+    benches/balance.py RINGRAFT [cores] [move] [quiet] [jobs]
 
-`spread`, `cores` and `jobs` need root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
+`cores` and `jobs` need root and the cpu controller of control groups of version 1. `jobs` needs the packages that `.ci/run tests` installs.
 """
 
 import binascii
@@ -21,7 +21,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -60,20 +60,26 @@ def await_idle(cpu: Callable[[], float], nodes: int = 1) -> None:
 
 
 class Node:
-    """A cluster of one node, which ends with `stack`."""
+    """A node that ends with `stack`. It is alone, or has a `number` among nodes with these client `ports`."""
 
-    def __init__(self, stack: contextlib.ExitStack, *args: str, shards: int = 2) -> None:
+    def __init__(self, stack: contextlib.ExitStack, *args: str, shards: int = 2, ports: Sequence[int] = (), number: int = 1) -> None:
         folder = stack.enter_context(tempfile.TemporaryDirectory(dir=TARGET))
-        self.stack, self.port = stack, random.randrange(10_000, 20_000, 20)
+        ports = ports or [random.randrange(10_000, 20_000, 200)]
+        self.stack, self.port, self.names = stack, ports[number - 1], [f"ringraft-{number}-{shard}" for shard in range(shards)]
+        members = ",".join(f"{node}=127.0.0.1:{port + 100}" for node, port in enumerate(ports, 1))
         self.target = ["--target", f"127.0.0.1:{self.port}"]
-        own = ["--node", "1", "--data", folder, "--cluster", f"1=127.0.0.1:{self.port + 10}", "--client", f"127.0.0.1:{self.port}"]
+        own = ["--node", str(number), "--data", folder, "--cluster", members, "--client", f"127.0.0.1:{self.port}"]
         words = [sys.argv[1], "serve", "--log", "error", "--shards", str(shards), *own, *args]
         self.process = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
         stack.callback(self.process.kill)
+        if len(ports) == 1:
+            self.await_start()
+
+    def await_start(self) -> None:
         self.tool("status", "--wait", "60s")
         tasks = Path(f"/proc/{self.process.pid}/task").iterdir()
         named = {(task / "comm").read_text().strip(): task for task in sorted(tasks, key=lambda task: -int(task.name))}
-        self.shards = [named[f"ringraft-1-{shard}"] for shard in range(shards)]
+        self.shards = [named[name] for name in self.names]
 
     def tool(self, *words: object) -> str:
         return output(sys.argv[1], *words, *self.target)
@@ -126,27 +132,6 @@ class Pipelines:
                         waiting -= 1
         used = [cpu_seconds(task) - first for task, first in zip(self.node.shards, before)]
         return [replies / (time.monotonic() - began), max(used) / sum(used)]
-
-
-def benchmark(node: Node, test: str, pipeline: int, requests: float) -> tuple[float, float]:
-    """The rate of redis-benchmark at the first port, and the microseconds of the node's CPU for a request."""
-    process, count = Path(f"/proc/{node.process.pid}"), round(requests)
-    before = cpu_seconds(process)
-    report = output("redis-benchmark", "-p", node.port, "--csv", "-c", 256, "-r", 100_000, "-t", test, "-P", pipeline, "-n", count)
-    return float(report.splitlines()[-1].split('","')[1]), (cpu_seconds(process) - before) * 1e6 / count
-
-
-def spread() -> None:
-    with contextlib.ExitStack() as stack:
-        nodes = [Node(stack, shards=shards) for shards in (1, 8)]
-        for node in nodes:
-            benchmark(node, "set", 64, 300_000)
-            node.hold_shards(0.08, 12_500)
-        for test, pipeline in (("set", 1), ("get", 1), ("set", 16), ("get", 16)):
-            rates = [benchmark(node, test, pipeline, 30_000 + 5000 * pipeline)[0] for node in nodes]
-            rounds = [[benchmark(node, test, pipeline, 3 * rate) for node, rate in zip(nodes, rates)] for _ in range(ROUNDS)]
-            (one, one_cpu), (eight, cpu) = ([statistics.median(figure) for figure in zip(*side)] for side in zip(*rounds))
-            print(f"| {test.upper()}, pipeline {pipeline} | {one:,.0f} | {eight:,.0f} | {eight / one:.1f} | {one_cpu:.1f} µs, {cpu:.1f} µs |", flush=True)
 
 
 def cores(keeps_tag: bool) -> None:
@@ -241,11 +226,9 @@ def jobs() -> None:
 def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    parts = sys.argv[2:] or ["spread", "cores", "move", "quiet", "jobs"]
-    if {"spread", "cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
+    parts = sys.argv[2:] or ["cores", "move", "quiet", "jobs"]
+    if {"cores", "jobs"} & set(parts) and not os.access(CONTROLLER / "tasks", os.W_OK):
         sys.exit(f"{CONTROLLER} cannot be written, so the shards cannot be held to a share of a core")
-    if "spread" in parts:
-        spread()
     if "cores" in parts:
         for keeps_tag in (True, False):
             cores(keeps_tag)

@@ -9,10 +9,10 @@ use ringraft_tests::node_sim::library::{locks, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    balancing_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts, grey_scripts,
-    group_state_scripts, limit_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts,
-    read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
-    wrong_disk_scripts,
+    balancing_scripts, bundle_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts,
+    grey_scripts, group_state_scripts, limit_scripts, message_scripts, moving_scripts, placing_scripts,
+    race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
+    transfer_scripts, wrong_disk_scripts,
 };
 use testkit::needs::size;
 
@@ -958,4 +958,29 @@ fn a_transfer_outlasts_its_receivers_restart() {
 #[test]
 fn short_reads_pass_a_long_one() {
     on_many_seeds(compaction_scripts::short_reads_pass_a_long_one);
+}
+
+#[test]
+fn a_round_tells_waiters_and_watchers() {
+    on_many_seeds(bundle_scripts::a_round_tells_waiters_and_watchers);
+}
+
+#[test]
+fn bundles_keep_their_times() {
+    on_many_seeds(bundle_scripts::bundles_keep_their_times);
+}
+
+#[test]
+fn partitions_draw_alike_on_all_replicas() {
+    on_many_seeds(bundle_scripts::partitions_draw_alike_on_all_replicas);
+}
+
+#[test]
+fn a_connection_has_one_bundle_under_way() {
+    on_many_seeds(bundle_scripts::a_connection_has_one_bundle_under_way);
+}
+
+#[test]
+fn a_round_takes_no_read_without_proof() {
+    on_many_seeds(bundle_scripts::a_round_takes_no_read_without_proof);
 }

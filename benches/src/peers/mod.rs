@@ -42,6 +42,9 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
+    /// A further server for the part `cores`. In its command `{port}`, `{cores}` and `{dir}` are filled in; blanks separate the words.
+    #[arg(long, value_name = "NAME=COMMAND")]
+    server: Vec<servers::theirs::NamedServer>,
     /// Where the tables and plots go [default: `results` beside this program].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -84,8 +87,14 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
         println!("{}\n", report.setting);
         for part in parts {
             let dir = tempfile::tempdir_in(dir)?;
-            let sections =
-                part.measure(&Setup { dir: dir.path(), device, programs: &programs, turns, cores })?;
+            let sections = part.measure(&Setup {
+                dir: dir.path(),
+                device,
+                programs: &programs,
+                turns,
+                cores,
+                servers: &settings.server,
+            })?;
             sections.iter().for_each(|section| println!("{}", section.text()));
             report.sections.extend(sections);
         }

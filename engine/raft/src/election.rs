@@ -34,7 +34,7 @@ impl Raft {
     }
 
     /// Puts the first election off until others, who heard of a leader before this start, have had theirs: this replica would lead, but could not answer for a while.
-    /// To be called right after [`Raft::new`]; nothing happens if nobody else could lead.
+    /// To be called soon after [`Raft::new`], and not at a leader; nothing happens if nobody else could lead.
     pub fn let_others_lead(&mut self) {
         if !self.configs.membership.is_alone(self.settings.node) && self.standing == Standing::Normal {
             let (min, max) = (self.settings.election_timeout_min, self.settings.election_timeout_max);

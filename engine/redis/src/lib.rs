@@ -61,7 +61,7 @@ pub use exec::deciding::{Decided, Decider};
 pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply, read};
 pub use exec::{
     broadcast::Broadcast,
-    notice,
+    notice, pieces,
     rehearsal::rehearse,
     screen,
     scripts::{RecentScripts, ScriptTexts},

@@ -103,6 +103,11 @@ impl Lookups {
         self.0.counts.update(|[all, missed]| [all + 1, missed + u64::from(has_missed)]);
     }
 
+    /// Adds the lookups of another thread that have found their blocks resident.
+    pub(crate) fn add_hits(&self, hits: u64) {
+        self.0.counts.update(|[all, missed]| [all + hits, missed]);
+    }
+
     /// The lookups of single keys in files that have found their blocks resident at once, and the others. Each of those runs again.
     pub fn hits_and_misses(&self) -> (u64, u64) {
         let [all, missed] = self.0.counts.get();
@@ -232,7 +237,7 @@ impl Lookups {
         self.0.may_miss.get()
     }
 
-    pub(super) fn set_may_miss(&self, may_miss: bool) {
+    pub(crate) fn set_may_miss(&self, may_miss: bool) {
         self.0.may_miss.set(may_miss);
     }
 

@@ -102,6 +102,7 @@ impl Store {
             has_tombstones,
             hidden_bytes,
             is_kept: None,
+            spared_slices: 0,
         });
         Box::new(Image::new(table, tombstones, bytes, is_whole))
     }
@@ -193,6 +194,8 @@ impl Store {
         }
         if let Some(segment) = self.garbage.pop() {
             drop(segment);
+        } else if let Some(Immutable { spared_slices: spared @ 1.., .. }) = &mut self.immutable {
+            *spared -= 1;
         } else if self.can_move() {
             self.move_segment();
         } else if self.rows.is_too_large() {
@@ -219,7 +222,7 @@ impl Store {
 
     /// Moves a segment of the immutable memtable: down to the rows, or up again after a flush that failed.
     fn move_segment(&mut self) {
-        let Store { immutable: Some(immutable), memtable, rows, garbage, .. } = self else { return };
+        let Store { immutable: Some(immutable), rows, garbage, .. } = self else { return };
         let table = Arc::get_mut(&mut immutable.table).expect("the flush has dropped its image");
         let is_kept = immutable.is_kept == Some(true);
         if is_kept && rows.passes_over(table) {
@@ -232,7 +235,17 @@ impl Store {
             table.forget_order();
             std::mem::swap(table, &mut rows.table);
         }
-        for (spot, item) in table.pop_segment() {
+        self.move_items();
+        self.immutable.take_if(|immutable| immutable.table.is_empty());
+    }
+
+    /// Moves the items of one segment, and returns their number.
+    pub(super) fn move_items(&mut self) -> usize {
+        let Store { immutable: Some(immutable), memtable, rows, .. } = self else { return 0 };
+        let items =
+            Arc::get_mut(&mut immutable.table).expect("the flush has dropped its image").pop_segment();
+        let (count, is_kept) = (items.len(), immutable.is_kept == Some(true));
+        for (spot, item) in items {
             if rows.tombstones.hiding(item.key(), immutable.index).is_some() {
                 continue;
             }
@@ -245,8 +258,6 @@ impl Store {
                 rows.lower(spot, item);
             }
         }
-        if table.is_empty() {
-            self.immutable = None;
-        }
+        count
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::memtable::Memtable;
+use super::memtable::{Memtable, TOUCHED_MAX};
 use crate::format::tombstones::{DELETED, RangeTombstones, is_deleted};
 use crate::machine::frozen::{Frozen, IsDeleted, Progress, SaveSink};
 
@@ -63,7 +63,13 @@ impl Frozen for Image {
             (Some(key), None) => Bound::Excluded(key.as_slice()),
         };
         let mut last = None;
-        for item in table.walk(from, Bound::Unbounded, false) {
+        let mut items = table.walk(from, Bound::Unbounded, false);
+        // Another core may have sorted them, so they are fetched some at a time.
+        let mut counts = (0..TOUCHED_MAX).cycle();
+        while let Some(item) = items.next() {
+            if counts.next() == Some(0) {
+                items.touch();
+            }
             if left == 0 {
                 self.key = last.map(<[u8]>::to_vec);
                 return Progress::More;

@@ -59,7 +59,7 @@ pub struct Store {
 }
 
 /// A memtable that is being flushed, or whose items are moving to another layer after that.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Immutable {
     pub(super) table: Arc<Memtable>,
     /// Later range tombstones than this one hide its keys.
@@ -69,6 +69,8 @@ pub(super) struct Immutable {
     pub(super) hidden_bytes: u64,
     /// Whether the flush became the checkpoint; `None` until that is known.
     pub(super) is_kept: Option<bool>,
+    /// The next slices of maintenance that move no items, because borrowers do that.
+    pub(super) spared_slices: u8,
 }
 
 impl Store {
@@ -138,7 +140,7 @@ impl Store {
         let immutable = self.immutable.as_ref()?;
         immutable
             .table
-            .get(sought)
+            .get_shared(sought)
             .filter(|_| self.rows.tombstones.hiding(sought.key, immutable.index).is_none())
     }
 
@@ -329,9 +331,9 @@ impl Store {
 
     /// Fetches the items at these spots into the processor's caches, as far as they are in memory.
     pub fn touch(&self, mut spots: Spots) {
-        self.memtable.touch(&mut spots);
-        self.immutable.iter().for_each(|immutable| immutable.table.touch(&mut spots));
-        self.rows.table.touch(&mut spots);
+        self.memtable.touch::<true>(&mut spots);
+        self.immutable.iter().for_each(|immutable| immutable.table.touch::<false>(&mut spots));
+        self.rows.table.touch::<true>(&mut spots);
     }
 
     /// Runs background work on resident blocks only.

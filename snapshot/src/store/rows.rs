@@ -120,6 +120,11 @@ impl Rows {
         self.files = Some(files);
     }
 
+    /// Has it keep flushed items as a table does that is being filled.
+    pub(super) fn set_filling(&mut self, is_filling: bool) {
+        self.fill = is_filling.then(Fill::default);
+    }
+
     pub(super) fn is_filling(&self) -> bool {
         self.fill.is_some()
     }

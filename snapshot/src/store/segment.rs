@@ -209,6 +209,11 @@ impl Segment {
         self.slots[usize::from(slot)] = Some(item);
     }
 
+    /// Whether it knows the order of its items.
+    pub(super) fn is_sorted(&self) -> bool {
+        self.order.get().is_some()
+    }
+
     pub(super) fn remove(&mut self, hash: u32, key: &[u8]) -> Option<Item> {
         let mut gap = self.find(hash, key)?;
         let slot = slot_of(self.index[gap]);

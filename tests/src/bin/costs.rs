@@ -11,9 +11,6 @@ use clap::Parser;
 use ringraft_tests::costs::table::{self, Row};
 use ringraft_tests::costs::{Bench, Load};
 
-/// Requests that each count is taken over.
-const REQUESTS: u16 = 2048;
-
 /// The first lines of a file of ceilings.
 const PREFACE: &str = "\
 # `.ci/run costs` fails if a count is more than 3 % above its ceiling, and `.ci/run ceilings` writes this file.
@@ -85,14 +82,14 @@ fn count(folder: &Path) -> Result<Vec<Row>, String> {
         return Err(format!("the loads under valgrind failed: {}", output.status));
     }
     let mut rows = table::parse(&String::from_utf8_lossy(&output.stdout))?;
-    let roles = Load::ALL.iter().flat_map(|(load, _)| load.roles());
-    for ((row, number), (role, _)) in rows.iter_mut().zip(1..).zip(roles) {
+    let roles = Load::ALL.iter().flat_map(|(load, _)| load.roles().map(|(role, _)| (load, role)));
+    for ((row, number), (load, role)) in rows.iter_mut().zip(1..).zip(roles) {
         let path = folder.join(format!("profile.{number}"));
         let profile = std::fs::read_to_string(&path).map_err(failed_at(&path))?;
         let total = profile.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<f64>().ok());
         let total =
             total.filter(|total| *total > 0.0).ok_or_else(|| format!("{}: nothing was counted", row.name))?;
-        row.instructions = total / f64::from(REQUESTS * role.nodes());
+        row.instructions = total / f64::from(load.counted_requests() * role.nodes());
     }
     Ok(rows)
 }
@@ -102,12 +99,12 @@ fn run_loads() {
         let mut bench = Bench::warm(load);
         for (role, role_name) in load.roles() {
             let mut allocations = 0;
-            bench.run(REQUESTS.into(), role, &mut |turn| {
+            bench.run(load.counted_requests().into(), role, &mut |turn| {
                 allocations += allocation_counter::measure(|| counted_turn(turn)).count_total;
             });
             end_row(
                 &format!("{load_name} {role_name}"),
-                allocations as f64 / f64::from(REQUESTS * role.nodes()),
+                allocations as f64 / f64::from(load.counted_requests() * role.nodes()),
             );
         }
     }

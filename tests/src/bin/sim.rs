@@ -11,7 +11,7 @@ use ringraft_tests::core_sim::run::{self, Failure, Plan};
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim;
 use ringraft_tests::node_sim::marks::{MARKS, Reached};
-use ringraft_tests::node_sim::run::{MOVING_FROM, PLACED_FROM, SPANNING_FROM, TYPED_FROM};
+use ringraft_tests::node_sim::run::{BUNDLED_FROM, MOVING_FROM, PLACED_FROM, SPANNING_FROM, TYPED_FROM};
 
 /// Thousands of lives with aligned buffers: the C library's heap grows by megabytes with each of them.
 #[global_allocator]
@@ -83,6 +83,9 @@ struct Node {
     /// Lives placed lives, whose groups are on some of the nodes: seeds count from 4000000000.
     #[arg(long, conflicts_with_all = ["seed", "types", "spanning", "moving"])]
     placed: bool,
+    /// Lives bundled lives, whose commands several shards apply: seeds count from 5000000000.
+    #[arg(long, conflicts_with_all = ["seed", "types", "spanning", "moving", "placed"])]
+    bundled: bool,
     /// Lives seed after seed until one fails, and says how fast.
     #[arg(long, conflicts_with = "seed")]
     forever: bool,
@@ -99,6 +102,7 @@ impl Node {
             + u64::from(self.spanning) * SPANNING_FROM
             + u64::from(self.moving) * MOVING_FROM
             + u64::from(self.placed) * PLACED_FROM
+            + u64::from(self.bundled) * BUNDLED_FROM
     }
 }
 
@@ -269,7 +273,8 @@ fn many_clusters(node: &Node) -> bool {
         TYPED_FROM..SPANNING_FROM => Reached::ByTypedSeeds,
         SPANNING_FROM..MOVING_FROM => Reached::BySpanningSeeds,
         MOVING_FROM..PLACED_FROM => Reached::ByMovingSeeds,
-        _ => Reached::ByPlacedSeeds,
+        PLACED_FROM..BUNDLED_FROM => Reached::ByPlacedSeeds,
+        _ => Reached::ByBundledSeeds,
     };
     let unreached = unreached(&summary.marks, lives);
     if node.marks {

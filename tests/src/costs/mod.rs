@@ -38,8 +38,8 @@ pub enum Load {
     GuestSet,
     /// Overwrites a key of a `Map`, in the leader's program.
     MapPut,
-    /// Overwrites a string without a pipeline, through many connections to one node with this many shards.
-    Spread(u16),
+    /// Overwrites a string through many connections to one node, which has this many shards, at this pipeline.
+    Spread(u16, usize),
 }
 
 fn key(number: usize) -> String {
@@ -52,7 +52,7 @@ fn value(number: usize) -> String {
 
 impl Load {
     /// All loads, with their names.
-    pub const ALL: [(Load, &str); 11] = [
+    pub const ALL: [(Load, &str); 12] = [
         (Load::Set, "SET"),
         (Load::Get, "GET"),
         (Load::HSet, "HSET"),
@@ -61,24 +61,30 @@ impl Load {
         (Load::MSet, "MSET"),
         (Load::GuestSet, "guest-SET"),
         (Load::MapPut, "Map-put"),
-        (Load::Spread(1), "1-shard"),
-        (Load::Spread(8), "8-shards"),
-        (Load::Spread(64), "64-shards"),
+        (Load::Spread(1, 1), "1-shard"),
+        (Load::Spread(8, 1), "8-shards"),
+        (Load::Spread(64, 1), "64-shards"),
+        (Load::Spread(64, 16), "64-pipelined"),
     ];
 
     /// The roles that are counted, with their names.
     pub fn roles(self) -> [(Role, &'static str); 2] {
         match self {
-            Load::Spread(_) => [(Role::Leader, "busiest"), (Role::All, "all")],
+            Load::Spread(..) => [(Role::Leader, "busiest"), (Role::All, "all")],
             Load::MSet => [(Role::Leader, "coordinator"), (Role::Follower, "other")],
             Load::GuestSet => [(Role::Guest, "guest"), (Role::Leader, "leader")],
             _ => [(Role::Leader, "leader"), (Role::Follower, "follower")],
         }
     }
 
+    /// The requests that each count is taken over.
+    pub fn counted_requests(self) -> u16 {
+        if let Load::Spread(_, 16) = self { 4096 } else { 2048 }
+    }
+
     fn shape(self) -> Shape {
         match self {
-            Load::Spread(shards) => Shape::Shards(shards),
+            Load::Spread(shards, _) => Shape::Shards(shards),
             Load::MSet => Shape::TwoGroups,
             Load::GuestSet => Shape::WithGuest,
             Load::MapPut => Shape::Map,
@@ -88,7 +94,7 @@ impl Load {
 
     /// Its connections, which all go to one node, and the requests that each sends at once.
     fn width(self) -> (usize, usize) {
-        if let Load::Spread(_) = self { (256, 1) } else { (4, 4) }
+        if let Load::Spread(_, pipeline) = self { (256, pipeline) } else { (4, 4) }
     }
 
     /// The request of this number. Each write changes something.
@@ -96,7 +102,7 @@ impl Load {
         let (key, value) = (key(number), value(number));
         let (collection, score) = (format!("collection:{}", number % (KEYS / ELEMENTS)), number.to_string());
         let words: &[&str] = match self {
-            Load::Set | Load::GuestSet | Load::Spread(_) => &["SET", &key, &value],
+            Load::Set | Load::GuestSet | Load::Spread(..) => &["SET", &key, &value],
             Load::Get => &["GET", &key],
             Load::HSet => &["HSET", &collection, &key, &score],
             Load::ZAdd => &["ZADD", &collection, &score, &key],
@@ -165,9 +171,13 @@ impl Bench {
             let script_digest = cluster.receive(connections[0], None).text().expect("a digest");
             Clients::Redis { connections, script_digest }
         };
-        let first = if load == Load::Get { Load::Set } else { load };
+        let first = match load {
+            Load::Get => Load::Set,
+            Load::Spread(shards, _) => Load::Spread(shards, 1),
+            other => other,
+        };
         let mut bench = Bench { cluster, leader, guest, clients, load: first, sent: 0 };
-        if let Load::Spread(shards @ 2..) = load {
+        if let Load::Spread(shards @ 2.., _) = load {
             bench.spread(shards);
         }
         bench.run(KEYS, Role::Leader, &mut |turn| turn());
@@ -203,7 +213,7 @@ impl Bench {
         );
         let (before, began_in) = (self.cross_group_requests(), self.rolls());
         let (connections, pipeline) = self.load.width();
-        for _ in 0..requests / (connections * pipeline) {
+        for _ in 0..requests.div_ceil(connections * pipeline) {
             self.round(&counted, counter);
         }
         assert_eq!((self.cluster.leader(GROUP), self.cluster.guest()), (Some(self.leader), self.guest));

@@ -26,8 +26,9 @@ impl World {
     /// Judges all that clients asked in this life. A script that its node could not trace has become a transaction, whose entries hold
     /// values and no request: the search alone judges the keys that it has borrowed.
     pub(super) fn check_by_index(&self, operations: &[Operation]) {
-        if ledger(|ledger| ledger.has_moves) {
-            return; // the indexes of two groups have no common order, so the search judges such a life
+        // The indexes of two groups have no common order, and a bundle's requests share one. The search judges such lives.
+        if ledger(|ledger| ledger.has_moves || ledger.has_bundles) {
+            return;
         }
         let witness = ledger(|ledger| testify(ledger, operations));
         let (operations, witness) = &without_borrowed(operations, witness);

@@ -255,6 +255,11 @@ pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Bu
         .redirect(profile.redirect)
         .pipeline_order(profile.spanning_clients > 0);
     let builder = builder.options(|options| {
+        if profile.has_bundles {
+            options.rounds = (if machine == 2 { "never" } else { "always" })
+                .parse()
+                .expect("it is a value of the setting");
+        }
         if let Some(Placement { replicas, zones, replace_after_us, .. }) = profile.placement {
             (options.replicas, options.zone) =
                 (Some(replicas), (zones > 0).then(|| format!("zone-{}", machine % zones)));

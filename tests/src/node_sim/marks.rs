@@ -13,6 +13,8 @@ pub enum Reached {
     ByMovingSeeds,
     /// Some placed life of such a run.
     ByPlacedSeeds,
+    /// Some bundled life of such a run.
+    ByBundledSeeds,
     /// Not by it, and why not; by which test instead.
     Elsewhere(&'static str),
 }
@@ -152,6 +154,11 @@ pub const MARKS: &[(&str, Reached)] = &[
     ),
     ("relocation.left", Reached::ByMovingSeeds),
     ("shards.of_peer", Reached::ByMovingSeeds),
+    ("bundle.expires", Reached::ByBundledSeeds),
+    ("bundle.returned", Reached::ByBundledSeeds),
+    ("round.forked", Reached::ByBundledSeeds),
+    ("round.needs_blocks", Reached::ByBundledSeeds),
+    ("round.partition_stopped", Reached::ByBundledSeeds),
     ("guest.begins", Reached::ByPlacedSeeds),
     ("guest.ends", Reached::ByPlacedSeeds),
     ("guest.has_gap", Reached::ByPlacedSeeds),

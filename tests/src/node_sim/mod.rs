@@ -8,6 +8,7 @@
 mod answers;
 mod backups;
 pub mod balancing_scripts;
+pub mod bundle_scripts;
 mod by_index;
 mod caller;
 mod calm;

@@ -7,10 +7,10 @@
 //! `cli/backup/leaders.rs` has tests for it.
 
 use super::library::{locks, updates};
-use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
+use super::run::{BUNDLED_FROM, MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
-    balancing_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts, full_disks,
-    grey_scripts, group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts,
+    balancing_scripts, bundle_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts,
+    full_disks, grey_scripts, group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts,
     placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, stage_scripts, storage_scripts,
     transfer_scripts, wrong_disk_scripts,
 };
@@ -267,6 +267,19 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
     ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
     ("moving.functions_left_behind", "a new group does not get the functions"),
+    ("round.shares_one_counter", "the sections of a bundle draw from one counter"),
+    ("round.rehearsal_draws_in_section", "a script draws from the counter of the last section"),
+    ("round.counters_not_saved", "a checkpoint lacks the counters of the partitions"),
+    ("round.overlooks_parts", "a worker changes a value whose parts another one has"),
+    ("round.joins_at_last_time", "what a worker has left runs at the time of the last bundle"),
+    ("round.goes_on_after_stop", "a worker runs the pieces behind one that it has left"),
+    ("round.deadline_lost", "the earliest deadline of a worker is lost"),
+    ("bundle.ignores_due_key", "a bundle reads a key that has expired"),
+    ("round.overlooks_awaited", "a worker writes a key on which a client waits"),
+    ("round.passes_watch", "a worker writes a watched key"),
+    ("bundle.second_in_flight", "a connection joins a bundle while it has open requests"),
+    ("round.takes_unproven", "a round answers a read that nothing has confirmed"),
+    ("bundle.passes_locks", "a bundle is appended while slots are locked"),
     ("placing.voter_goes_first", "a replica that moves stops voting before its successor has caught up"),
     ("placing.named_copy_dropped", "a node drops its replica as soon as the move is ordered"),
     ("placing.vote_forgotten", "a node that drops its replica forgets its term and vote"),
@@ -305,6 +318,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
 
 /// Scripts that meet bugs which random lives hardly ever do. Without the bug they pass: `tests/it/scripted_sim.rs` plays them, too.
 pub const PLAYED: &[(&str, Play)] = &[
+    ("round.shares_one_counter", bundle_scripts::partitions_draw_alike_on_all_replicas),
+    ("round.rehearsal_draws_in_section", bundle_scripts::partitions_draw_alike_on_all_replicas),
+    ("round.counters_not_saved", bundle_scripts::partitions_draw_alike_on_all_replicas),
+    ("round.overlooks_parts", bundle_scripts::partitions_draw_alike_on_all_replicas),
+    ("round.joins_at_last_time", bundle_scripts::bundles_keep_their_times),
+    ("round.goes_on_after_stop", bundle_scripts::bundles_keep_their_times),
+    ("round.deadline_lost", bundle_scripts::bundles_keep_their_times),
+    ("bundle.ignores_due_key", bundle_scripts::bundles_keep_their_times),
+    ("round.overlooks_awaited", bundle_scripts::a_round_tells_waiters_and_watchers),
+    ("round.passes_watch", bundle_scripts::a_round_tells_waiters_and_watchers),
+    ("bundle.second_in_flight", bundle_scripts::a_connection_has_one_bundle_under_way),
+    ("round.takes_unproven", bundle_scripts::a_round_takes_no_read_without_proof),
     ("save.replaced_machine_serves", scripts::install_before_a_save_is_recorded),
     ("level.raised_unprepared", scripts::a_level_is_raised_while_a_node_sleeps),
     ("level.not_awaited", scripts::the_first_client_of_a_slow_cluster_has_all_commands),
@@ -490,6 +515,7 @@ pub type Play = fn(fastrand::Rng, Trace);
 
 /// The bugs that only one kind of life meets, with the first seed of that kind.
 pub const MET_BY: &[(&str, u64)] = &[
+    ("bundle.passes_locks", BUNDLED_FROM),
     ("types.old_score_stays", TYPED_FROM),
     ("order.is_loose", SPANNING_FROM),
     ("locks.parked_is_overtaken", SPANNING_FROM),

@@ -140,6 +140,8 @@ pub struct Profile {
     pub work_unit_us: u64,
     /// A longer request of a client travels in pieces.
     pub entry_bytes_max: usize,
+    /// All machines but the third bundle every request, and apply bundles in rounds. The third applies them in series.
+    pub has_bundles: bool,
     /// The network.
     pub links: Links,
     /// How fast disks are.
@@ -390,6 +392,22 @@ impl Profile {
         profile
     }
 
+    /// Draws a bundled life: one of the other kinds that begins with one group.
+    #[must_use]
+    pub fn draw_bundled(random: &mut fastrand::Rng) -> Profile {
+        let mut profile = match random.u8(..12) {
+            0..4 => Profile { clients: 8, is_embedded: false, ..Profile::draw(random) },
+            4..7 => Profile::draw_typed(random),
+            7..10 => Profile::draw_spanning(random),
+            10 => Profile::draw_moving(random),
+            _ => Profile::draw_placed(random),
+        };
+        (profile.has_bundles, profile.groups, profile.shards) = (true, 1, pick(random, &[1, 2, 2, 3]));
+        (profile.life_us, profile.faults.backup, profile.entry_bytes_max) =
+            (profile.life_us.min(6_000_000), 0, usize::MAX);
+        profile
+    }
+
     /// A calm cluster of so many nodes.
     #[must_use]
     pub fn plain(founders: u16) -> Profile {
@@ -434,6 +452,7 @@ impl Profile {
             is_embedded: false,
             program: None,
             entry_bytes_max: usize::MAX,
+            has_bundles: false,
             types: Vec::new(),
             spanning_clients: 0,
             regroups: false,

@@ -23,6 +23,9 @@ pub const MOVING_FROM: u64 = 3 * TYPED_FROM;
 /// Seeds from this one on make placed lives: their groups are on some of the nodes, and their replicas move.
 pub const PLACED_FROM: u64 = 4 * TYPED_FROM;
 
+/// Seeds from this one on make bundled lives: their requests travel in bundles, which several shards apply.
+pub const BUNDLED_FROM: u64 = 5 * TYPED_FROM;
+
 /// Lives the life of one seed.
 ///
 /// # Errors
@@ -67,7 +70,8 @@ fn live(seed: u64, trace: Trace) -> Counts {
         TYPED_FROM..SPANNING_FROM => Profile::draw_typed(&mut random),
         SPANNING_FROM..MOVING_FROM => Profile::draw_spanning(&mut random),
         MOVING_FROM..PLACED_FROM => Profile::draw_moving(&mut random),
-        _ => Profile::draw_placed(&mut random),
+        PLACED_FROM..BUNDLED_FROM => Profile::draw_placed(&mut random),
+        _ => Profile::draw_bundled(&mut random),
     };
     trace.say(|| format!("seed {seed}: {profile:?}"));
     live_as(World::new(random, profile, trace))

@@ -77,6 +77,22 @@ macro_rules! passes_on_app {
             self.machine.decide(unix_ms, matter)
         }
 
+        fn has_bundles(&self) -> bool {
+            self.machine.has_bundles()
+        }
+
+        fn fork(
+            &mut self,
+            bundles: &std::sync::Arc<[app::rounds::RoundBundle]>,
+            ranges: &[std::ops::Range<usize>],
+        ) -> Result<app::rounds::Shares, app::rounds::Serial> {
+            self.machine.fork(bundles, ranges)
+        }
+
+        fn take_back(&mut self, shares: app::rounds::Shares) {
+            self.machine.take_back(shares);
+        }
+
         fn rehearses(&self, write: &[u8]) -> bool {
             self.machine.rehearses(write)
         }

@@ -36,6 +36,8 @@ pub struct Ledger {
     pub borrowed: BTreeSet<u64>,
     /// Some entry was a step of a slot move.
     pub has_moves: bool,
+    /// Some requests travelled in bundles.
+    pub has_bundles: bool,
     owners: Owners,
     /// The states that were saved, by the last command in them.
     saved: BTreeMap<(GroupId, Index), u64>,
@@ -123,6 +125,12 @@ pub fn asked(command: &[u8]) -> Vec<u8> {
 /// Whether a call is an APPEND. Of the writes to keys without a deadline, it alone becomes a call at feature level 3.
 fn is_append(call: &redis::Call<'_>) -> bool {
     redis::table::by_number(call.number).is_some_and(|row| row.name == "append")
+}
+
+fn note_bundle(request: &[u8]) {
+    LEDGER.with_borrow_mut(|ledger| {
+        ledger.has_bundles |= app::bundle::Bundle::decode(request).is_some_and(|bundle| bundle.commands > 0)
+    });
 }
 
 fn ownership(machine: &impl App) -> Ownership {
@@ -260,9 +268,11 @@ impl<S: App> App for Witnessed<S> {
         if applied != Ran::Done {
             return applied; // the engine repeats the entry, or drops this machine
         }
+        note_bundle(command);
+        let is_bundle = app::bundle::Bundle::logged(command).is_some();
         let hangs_on_time = match Command::decode(command) {
             Ok(Command::Call(call)) => !is_append(&call),
-            other => matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
+            other => is_bundle || matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
         };
         let step = Step::decode(command);
         let is_step = step.is_some();
@@ -286,6 +296,11 @@ impl<S: App> App for Witnessed<S> {
                 is_step,
                 reply: reply.to_vec(),
             });
+            // A replica gives no answer to a bundle that nobody awaits.
+            if is_bundle && first.reply.is_empty() {
+                first.reply = reply.to_vec();
+            }
+            let reply = if is_bundle && reply.is_empty() { &first.reply } else { reply };
             require!(
                 (first.term, first.command, &*first.reply) == (entry.term, command, reply),
                 CHECK,
@@ -301,6 +316,7 @@ impl<S: App> App for Witnessed<S> {
         if let Some(Step { action: StepAction::Lock { claim, .. }, .. }) = Step::decode(query) {
             LEDGER.with_borrow_mut(|ledger| ledger.borrowed.extend(claim.numbers));
         }
+        note_bundle(query);
         let ran = self.machine.query(query, in_task, reply);
         self.note_answer(ran, query, &reply[start..])
     }

@@ -7,7 +7,7 @@ use crate::keyspace::KEYS;
 use crate::peers::report::{Figure, Section};
 use crate::peers::servers::ours::Nodes;
 use crate::peers::servers::programs::{KVROCKS, REDIS, VALKEY};
-use crate::peers::servers::theirs::{Kvrocks, Primary, Threaded};
+use crate::peers::servers::theirs::{Primary, Single, Threaded};
 use crate::peers::work::{COMMANDS, CONNECTIONS, GET, SET, VALUE_BYTES, Work};
 
 const PIPELINES: [u64; 2] = [1, 16];
@@ -63,7 +63,7 @@ fn start(setup: &Setup<'_>) -> anyhow::Result<Sides> {
         sides.push((THREADED.into(), Box::new(Threaded::start(program, &setup.new_dir()?, threads)?)));
     }
     if let Some(program) = setup.programs.path(KVROCKS) {
-        sides.push((KVROCKS.name.into(), Box::new(Kvrocks::start(program, &setup.new_dir()?)?)));
+        sides.push((KVROCKS.name.into(), Box::new(Single::kvrocks(program, &setup.new_dir()?)?)));
     }
     Ok(sides)
 }

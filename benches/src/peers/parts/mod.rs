@@ -1,6 +1,7 @@
 //! The parts of the comparison. Each has its own servers and rows.
 
 mod commands;
+mod cores;
 mod delay;
 mod etcd;
 mod setup;
@@ -19,6 +20,8 @@ pub(super) enum Part {
     Etcd,
     /// One node with 1, 2, 4 ... shards, as far as the machine has cores.
     Shards,
+    /// One port on 1, 2, 4 ... cores, beside Valkey with I/O threads and each `--server`.
+    Cores,
     /// Three nodes with round trips of 1 ms and 10 ms between them.
     Delay,
 }
@@ -30,6 +33,7 @@ impl Part {
             Part::Commands => &[BENCHMARK, REDIS, VALKEY, KVROCKS],
             Part::Etcd => &[BENCHMARK, ETCD],
             Part::Shards => &[],
+            Part::Cores => &[VALKEY],
             Part::Delay => &[BENCHMARK],
         }
     }
@@ -39,6 +43,7 @@ impl Part {
             Part::Commands => commands::measure(setup),
             Part::Etcd => etcd::measure(setup),
             Part::Shards => shards::measure(setup),
+            Part::Cores => cores::measure(setup),
             Part::Delay => delay::measure(setup),
         }
     }

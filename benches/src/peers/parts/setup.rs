@@ -11,6 +11,7 @@ use crate::disk::Device;
 use crate::load::Run;
 use crate::peers::servers::Server;
 use crate::peers::servers::programs::{BENCHMARK, Programs};
+use crate::peers::servers::theirs::NamedServer;
 use crate::peers::turns::Turns;
 use crate::peers::work::Work;
 use crate::rounds::Results;
@@ -26,6 +27,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) programs: &'a Programs,
     pub(crate) turns: Turns,
     pub(crate) cores: u16,
+    pub(crate) servers: &'a [NamedServer],
 }
 
 impl Setup<'_> {

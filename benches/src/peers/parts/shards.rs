@@ -58,7 +58,7 @@ pub(super) fn measure(setup: &Setup<'_>) -> anyhow::Result<Vec<Section>> {
 }
 
 /// Runs a load. The client's CPU is the mean of its threads, as each has a core for its limit.
-fn send(workload: &Workload) -> anyhow::Result<Run> {
+pub(super) fn send(workload: &Workload) -> anyhow::Result<Run> {
     let before = host::cpu_time(std::process::id())?;
     let report = nodes::run(workload, &mut || ControlFlow::Continue(()))?;
     let client_cpu =

@@ -126,6 +126,21 @@ impl Section {
         others.iter().fold(self, |section, side| section.ratio(&format!("{side} over {base}"), side, &[base]))
     }
 
+    /// Adds the ratio of each side to the first row of the first side.
+    pub(crate) fn over_first_cell(mut self) -> Section {
+        let relative =
+            |value: &Value| Value { number: value.number / self.sides[0].values[0].number, ..*value };
+        self.ratios = self
+            .sides
+            .iter()
+            .map(|side| Column {
+                name: format!("{}, as a ratio", side.name),
+                values: side.values.iter().map(relative).collect(),
+            })
+            .collect();
+        self
+    }
+
     /// Adds the ratio of each other side to the first one.
     pub(crate) fn over_first(self) -> Section {
         let first = self.sides[0].name.clone();

@@ -1,4 +1,4 @@
-//! Redis and Valkey with any number of replicas, and Kvrocks.
+//! Redis and Valkey with any number of replicas, and other servers.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -82,29 +82,77 @@ impl Server for Threaded {
     }
 }
 
-/// One Kvrocks with a synced log.
-pub(crate) struct Kvrocks {
+/// A server that the user names, with the words of its command.
+#[derive(Clone)]
+pub(crate) struct NamedServer {
+    pub(crate) name: String,
+    words: Vec<String>,
+}
+
+impl std::str::FromStr for NamedServer {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<NamedServer, &'static str> {
+        let (name, command) = text
+            .split_once('=')
+            .filter(|(name, command)| !name.contains(" -") && command.contains("{port}"))
+            .ok_or("give NAME=COMMAND, with {port} in the command")?;
+        Ok(NamedServer {
+            name: name.to_owned(),
+            words: command.split_whitespace().map(String::from).collect(),
+        })
+    }
+}
+
+/// A server of one process.
+pub(crate) struct Single {
     address: SocketAddr,
     process: Process,
 }
 
-impl Kvrocks {
-    pub(crate) fn start(program: &Path, dir: &Path) -> anyhow::Result<Kvrocks> {
+impl Single {
+    /// Starts Kvrocks with a synced log.
+    pub(crate) fn kvrocks(program: &Path, dir: &Path) -> anyhow::Result<Single> {
+        let args = "--bind 127.0.0.1 --port {port} --rocksdb.write_options.sync yes --dir {dir}"
+            .split(' ')
+            .map(String::from);
+        Single::named(
+            &NamedServer {
+                name: "kvrocks".into(),
+                words: [program.display().to_string()].into_iter().chain(args).collect(),
+            },
+            dir,
+            1,
+        )
+    }
+
+    pub(crate) fn named(
+        NamedServer { name, words }: &NamedServer,
+        dir: &Path,
+        cores: u16,
+    ) -> anyhow::Result<Single> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
-        let port = address.port().to_string();
-        let args = ["--bind", "127.0.0.1", "--port", &port, "--rocksdb.write_options.sync", "yes", "--dir"];
-        let args = args.into_iter().map(Into::into).chain([dir.into()]).collect();
-        let spec =
-            Spec { name: "kvrocks".into(), program: program.into(), args, log: dir.join("output.log") };
+        let fill = |word: &String| {
+            word.replace("{port}", &address.port().to_string())
+                .replace("{cores}", &cores.to_string())
+                .replace("{dir}", &dir.to_string_lossy())
+                .into()
+        };
+        let spec = Spec {
+            name: name.clone(),
+            program: (&words[0]).into(),
+            args: words[1..].iter().map(fill).collect(),
+            log: dir.join("output.log"),
+        };
         let process = Process::start(spec).map_err(Error::msg)?;
         let answers =
             || Client::connect(address, LEADERS_TIME).and_then(|mut client| client.line("PING")).is_ok();
         ensure!(poll::until(Instant::now() + LEADERS_TIME, answers), process.explain("does not answer PING"));
-        Ok(Kvrocks { address, process })
+        Ok(Single { address, process })
     }
 }
 
-impl Server for Kvrocks {
+impl Server for Single {
     fn leader(&self) -> anyhow::Result<(SocketAddr, Vec<u32>)> {
         Ok((self.address, vec![self.process.id()]))
     }

@@ -253,6 +253,9 @@ fn compare<T: Outcome>(
                     .iter()
                     .filter_map(|side| Some(("groups", format!("{}: {}", side.server, side.groups_text()?)))),
             );
+            load.extend(sides.iter().flat_map(|side| {
+                side.cores.iter().map(|text| ("cores", format!("{}: {text}", side.server)))
+            }));
             let page = html::page(&title, &setting::command(arguments), &load, &T::body(&sides));
             std::fs::write(path, page).map_err(|error| Failure::failed(unwritable(path, &error)))?;
         }
@@ -271,6 +274,7 @@ fn measure<T>(
     let interrupted = signals::interrupted().exit(Exit::Failed)?;
     for (server, workload, is_ringraft) in planned {
         let before = side::groups(&workload.targets, *is_ringraft);
+        let sample = crate::cluster::cores::Sample::of(if *is_ringraft { &workload.targets } else { &[] });
         let mut bar = Bar::new();
         let outcome = method(workload, requests, &mut |progress| {
             bar.show(progress);
@@ -282,7 +286,12 @@ fn measure<T>(
         });
         bar.clear();
         let groups = before.and_then(|before| Some([before, side::groups(&workload.targets, true)?]));
-        sides.push(Measured { server: server.clone(), groups, findings: outcome.map_err(failure)? });
+        sides.push(Measured {
+            server: server.clone(),
+            groups,
+            cores: sample.since(),
+            findings: outcome.map_err(failure)?,
+        });
         if interrupted.load(Ordering::Relaxed) {
             break;
         }

@@ -84,6 +84,9 @@ pub(super) struct Measured<T = Findings> {
     /// The groups of a ringraft cluster before and after the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) groups: Option<[usize; 2]>,
+    /// For each node of a ringraft cluster that got requests, whether several cores applied them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) cores: Vec<String>,
     #[serde(flatten)]
     pub(super) findings: T,
 }
@@ -98,6 +101,7 @@ impl<T: Outcome> Measured<T> {
     pub(super) fn text(&self) -> String {
         self.findings.text()
             + &self.groups_text().map(|groups| format!("\ngroups: {groups}")).unwrap_or_default()
+            + &String::from_iter(self.cores.iter().flat_map(|text| ["\ncores: ", text]))
     }
 
     /// Its headline figure over that of `first`; none if that answered nothing.

@@ -15,6 +15,8 @@ use super::status::{self, SlotMove};
 
 /// How often a hold is renewed. The balancer keeps one for 10 s.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
+/// The status watches the nodes' commands for this long.
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
 
 /// Let groups split and merge by themselves, and show what is uneven
 #[derive(Debug, Parser)]
@@ -61,6 +63,9 @@ pub(crate) struct BalanceStatus {
     /// The command line adds it from the node's status.
     #[serde(default, rename = "move")]
     slot_move: Option<SlotMove>,
+    /// The same for what the nodes' metrics say about their cores.
+    #[serde(default)]
+    cores: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,8 +105,13 @@ pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
             output::print(format!("each group gets {count} replicas: `ringraft status` shows the moves"))
         }
         Action::Status { json, .. } => {
-            let balance =
-                BalanceStatus { slot_move: status::layout(&targets)?.table.slot_move, ..fetch(&targets)? };
+            let sample = super::cores::Sample::of_cluster(&targets);
+            std::thread::sleep(SAMPLE_TIME);
+            let balance = BalanceStatus {
+                cores: sample.since(),
+                slot_move: status::layout(&targets)?.table.slot_move,
+                ..fetch(&targets)?
+            };
             if json { output::print_json(&balance) } else { output::print(shown(&balance)) }
         }
     }
@@ -143,6 +153,7 @@ fn shown(balance: &BalanceStatus) -> String {
             .map_or("balance is on".to_owned(), |why| format!("balance is off and only advises: {why}")),
     ];
     lines.extend((!balance.shards.is_empty()).then(|| table.to_string()));
+    lines.extend(balance.cores.iter().cloned());
     lines.extend(balance.slot_move.map(|slot_move| slot_move.to_string()));
     lines.extend(balance.waits_for.iter().map(|what| format!("the balancer waits for {what}")));
     lines.extend(balance.findings.iter().map(

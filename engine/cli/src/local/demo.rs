@@ -24,8 +24,8 @@ pub struct DemoArgs {
     /// Nodes, each a process
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
-    /// Shards of each node; by default one for every four cores, and at most four
-    #[arg(long, default_value_t = default_shards(), value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Shards of each node; by default one for every four cores
+    #[arg(long, default_value_t = super::launch::default_shards(), value_parser = clap::value_parser!(u16).range(1..=100))]
     pub shards: u16,
     /// Groups
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=16384))]
@@ -77,12 +77,6 @@ impl Added for Story {
             Story::Kill
         })
     }
-}
-
-/// Shares the cores among three nodes and the load client.
-fn default_shards() -> u16 {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    u16::try_from((cores / 4).clamp(1, 4)).expect("at most four")
 }
 
 /// Runs `ringraft demo`.

@@ -25,8 +25,8 @@ pub struct DevArgs {
     /// Nodes, each a process
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub nodes: u16,
-    /// Shards of each node
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Shards of each node; by default one for every four cores
+    #[arg(long, default_value_t = super::launch::default_shards(), value_parser = clap::value_parser!(u16).range(1..=100))]
     pub shards: u16,
     /// Groups
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16384))]

@@ -10,6 +10,7 @@
 //! | a leader takes a write | [`App::prepare`], [`App::stamp`] |
 //! | a leader takes a script, or time has passed | [`App::rehearses`], [`App::decide`] |
 //! | entries are committed, or reads confirmed | [`App::tune`], [`App::look_ahead`], [`App::apply`], [`App::query`] |
+//! | bundles are among them | [`App::fork`], [`App::take_back`] |
 //! | after those | [`App::status`], [`App::take_events`] |
 //! | guests are to hear of them | [`App::relay_events`], [`App::relay_state`] |
 //! | between turns | [`App::maintain`] |
@@ -17,18 +18,23 @@
 //!
 //! The engine's own machines implement these methods. A program's machine reaches them through an adapter.
 
+pub mod bundle;
 mod locks;
+pub mod rounds;
 mod setup;
 mod storage;
 mod versions;
 
 use std::any::Any;
+use std::ops::Range;
 use std::sync::Arc;
 
 use raft::{EntryId, GroupId, NodeId, Term, Time};
 use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
 use crate::base::level::Level;
+use crate::base::serial::Serial;
+use rounds::{RoundBundle, Shares};
 
 pub use locks::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 pub use setup::{Admission, Setup, SharedSetup, Valid};
@@ -93,6 +99,22 @@ pub trait App: Storage + 'static {
 
     /// Applies a committed command and appends its reply. Unless the result is [`Ran::Done`], nothing has changed.
     fn apply(&mut self, entry: EntryId, command: &[u8], pass: &mut Pass<'_>, reply: &mut Vec<u8>) -> Ran;
+
+    /// Whether it knows [bundles](bundle). A replica applies those only in [rounds], where one that needs blocks may be half done.
+    fn has_bundles(&self) -> bool {
+        false
+    }
+
+    /// Begins a round, with a share for each range of partitions. Any ranges together have all commands.
+    ///
+    /// # Errors
+    /// The round has begun, but without shares.
+    fn fork(&mut self, _bundles: &Arc<[RoundBundle]>, _ranges: &[Range<usize>]) -> Result<Shares, Serial> {
+        Err(Serial::Commands)
+    }
+
+    /// Takes back all shares of a round, after they have run.
+    fn take_back(&mut self, _shares: Shares) {}
 
     /// Notes a command that all replicas skip.
     fn note_skip(&mut self, _entry: EntryId, _command: &[u8]) {}

@@ -73,3 +73,6 @@ pub(crate) const REUSED_ADDRESSES: Feature = Feature { what: "a reused address",
 
 /// A step that meets a stuck lock is refused before its deadline. An older coordinator would give up at that.
 pub(crate) const EARLY_BUSY: Feature = Feature { what: "an early refusal of a step", needs: Level(4) };
+
+/// Requests and entries with the commands of many connections.
+pub const BUNDLES: Feature = Feature { what: "a bundle of commands", needs: Level(4) };

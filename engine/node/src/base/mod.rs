@@ -8,4 +8,5 @@ pub mod health;
 pub mod io;
 pub mod level;
 pub mod placement;
+pub mod serial;
 pub(crate) mod wire;

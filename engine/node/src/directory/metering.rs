@@ -13,6 +13,20 @@ pub const SPREAD_CONNECTIONS_MIN: usize = 8;
 /// other shards take without a split.
 const MACHINE_FACTOR: u64 = 2;
 
+/// A helper's core has this much room. Less is only the pauses of other programs, such as a client on the same machine.
+const FREE_CORE: usize = 850;
+/// Shards that are held to a small quota need only this multiple of what the busiest one uses.
+const ROOM_TIMES_USED: usize = 3;
+/// The hosts serve no connections and run no shares beside this many helpers for each.
+pub const HELPERS_FOR_HOST: usize = 3;
+/// A shard serves at least this many busy connections.
+pub const CONNECTIONS_MIN: usize = 2;
+
+/// The room that a shard's core needs to help one that has `used` this much of its own.
+pub fn room_needed(used: u16) -> usize {
+    (ROOM_TIMES_USED * usize::from(used)).min(FREE_CORE)
+}
+
 /// The state between two measurements.
 #[derive(Default)]
 pub(crate) struct Metering {
@@ -30,6 +44,7 @@ impl Metering {
         };
         if shards.iter().map(|shard| shard.busy_connections.load(Relaxed)).sum::<usize>()
             >= SPREAD_CONNECTIONS_MIN
+            || shards.iter().any(|shard| shard.needs_workers.load(Relaxed))
         {
             shards
                 .iter()

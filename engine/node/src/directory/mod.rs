@@ -15,6 +15,7 @@ pub mod missing;
 mod nodes;
 mod scans;
 pub mod seats;
+pub(crate) mod serial;
 mod shards;
 mod stops;
 pub mod transfers;
@@ -78,6 +79,8 @@ pub struct Directory {
     pub monitoring: ShardCount,
     /// The balancer gets reports, so cores and requests are measured.
     pub is_measured: AtomicBool,
+    /// The application of the keys knows bundles. A program's machine does not, though it may serve Redis's clients.
+    pub has_bundles: AtomicBool,
     members: RwLock<Arc<Members>>,
     table: RwLock<Arc<Table>>,
     /// The cluster's feature level.
@@ -121,6 +124,7 @@ impl Directory {
             tracking: ShardCount::default(),
             monitoring: ShardCount::default(),
             is_measured: AtomicBool::new(false),
+            has_bundles: AtomicBool::new(false),
             members: RwLock::default(),
             level: AtomicU16::new(Level::FIRST.0),
             oldest_born: AtomicU16::new(u16::MAX),

@@ -9,6 +9,7 @@ use runtime::{CoreLoad, MeteredThread};
 use super::beats::Beats;
 use super::checkups::Symptoms;
 use super::dataset::{self, DatasetFacts};
+use super::serial::SerialCounts;
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
 use crate::balance::Traffic;
@@ -53,6 +54,10 @@ pub struct ShardFacts {
     pub(crate) machine_us: AtomicU64,
     /// Its connections that have lately sent commands, on a node that can spread them.
     pub busy_connections: AtomicUsize,
+    /// It has lately had rounds that are worth dividing.
+    pub(crate) needs_workers: AtomicBool,
+    /// The commands that took no round on several shards.
+    pub serial: SerialCounts,
     /// The calls through the library that wait for the shard.
     pub calls: Arc<CallQueue>,
 }

@@ -62,6 +62,9 @@ metrics! {
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
         resettled_total: Counter, "connections that went to another shard of this node";
         serving_shards: Gauge, "shards that get the connections of the first port; 0 with one shard or with `--redirect moved`";
+        bundles_total: Counter, "requests that carried the commands of several connections";
+        rounds_total: Counter, "rounds in which several shards applied bundles";
+        round_commands_total: Counter, "commands that the workers of those rounds applied; each key of an MSET counts";
         commands_total: Counter, "commands that were answered, or will be";
         commands_per_second: Gauge, "commands in the last second";
         error_replies_total: Counter, "error replies of any kind";

@@ -14,6 +14,7 @@ mod layers;
 mod log_level;
 mod ports;
 mod redis_names;
+mod rounds;
 mod secrets;
 mod text;
 mod units;
@@ -32,6 +33,7 @@ pub use log_level::LogLevel;
 pub(crate) use ports::FLAGS;
 pub(crate) use ports::{BUILDER, Given};
 pub use redis_names::instead_of;
+pub use rounds::Rounds;
 pub use secrets::{Doubtful, Secrets};
 #[cfg(feature = "tls")]
 pub(crate) use text::decode;
@@ -171,6 +173,8 @@ options! {
     close_connections: Option<bool>, "BOOL", Found("true; false with --redirect moved, and in some updated clusters (docs/guide/updating.md)");
     /// The commands of a pipeline take effect in their order across groups; false: within each group, which is faster
     pipeline_order: Option<bool>, "BOOL", Found("true; false in some updated clusters (docs/guide/updating.md)");
+    /// When several cores apply the commands of one group: auto, under a load that needs them; never; or always, which is for tests
+    rounds: Rounds, "WHEN", Is("auto");
     /// How long a request may wait while its group has no leader or makes no progress
     deadline: Duration, "TIME", Is("2s"), 10..=60000;
     /// A leader that is silent for 1 to 1.5 times this long is replaced; one whose process has ended is replaced at once

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::ClientCertificates;
 use super::Setting;
 use super::units::{parse_duration, parse_size, parse_switch};
+use super::{ClientCertificates, Rounds};
 use crate::base::address::{Address, Peer, parse_members, parse_node};
 use net::slot::Redirect;
 
@@ -75,6 +75,7 @@ plain! {
         "moved" => Ok(Redirect::Moved),
         _ => Err("say proxy or moved".into()),
     };
+    Rounds: Text, |text, _setting| text.parse();
     ClientCertificates: Text, |text, _setting| text.parse();
     Vec<String>: List, |text, _setting| {
         let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();

@@ -31,6 +31,8 @@ pub enum Purpose {
     Whole(Form),
     /// The same for a speculative read, which wants a short answer or [`Outcome::TooLong`](super::Outcome::TooLong).
     Speculative(Form),
+    /// It answers a bundle of this many connections. The ticket has the first of them, and the bundle's number for the reply's.
+    Bundle(u16),
     /// It confirms the messages that a reply waits for.
     Messages,
     /// It answers a step of a transaction. The connection only counts as the writer of the changes.

@@ -3,11 +3,13 @@
 use std::any::Any;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use runtime::MailboxSender;
 use snapshot::{FlushError, Step, Stepped};
 
 use super::parcels::{AnswerParcel, RequestParcel};
+use crate::app::rounds::Share;
 use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
@@ -37,6 +39,10 @@ pub(crate) enum ShardMessage {
     Compact(StepId, Box<Step>),
     /// The result of a step that this shard has sent.
     Compacted(StepId, StepResult),
+    /// A share of a round, for this shard to run.
+    Share(ShareId, Box<dyn Share>),
+    /// A share of one of this shard's rounds comes back.
+    RanShare(RanShare),
     /// A call through the library.
     Call(Call),
     /// The cluster has formed, or has added this node. The bytes are the forming record, which is durable.
@@ -70,3 +76,20 @@ pub(crate) struct StepId {
 }
 
 pub(crate) type StepResult = Box<Result<Stepped, FlushError>>;
+
+/// Names a share of a round.
+#[derive(Clone, Copy)]
+pub(crate) struct ShareId {
+    pub(crate) owner: u16,
+    pub(crate) replica: usize,
+    /// Its place among the round's shares.
+    pub(crate) place: usize,
+}
+
+/// A share that has run.
+pub(crate) struct RanShare {
+    pub(crate) id: ShareId,
+    /// The error is the message of a panic.
+    pub(crate) share: Result<Box<dyn Share>, String>,
+    pub(crate) took: Duration,
+}

@@ -36,6 +36,7 @@ pub(crate) mod peers;
 mod receiving;
 mod relocation;
 mod remote_files;
+mod rounds;
 pub mod settings;
 mod stopping;
 pub(crate) mod store;
@@ -43,6 +44,7 @@ pub(crate) mod store;
 mod tests;
 mod throttle;
 mod turn;
+mod workers;
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -109,6 +111,8 @@ pub(crate) struct Shard<D: Disk> {
     background: Background<Finished<D>>,
     next_heartbeat: Time,
     next_heartbeat_for_all: Time,
+    /// A review waits for the end of a round, since it needs the machine. It waits for one heartbeat at most.
+    owes_review: bool,
     /// The heartbeats in a row at which a peer had a newer setup.
     beats_behind: u32,
     /// Group 0 has not brought that setup in time. A peer is asked for it, and clients wait.
@@ -154,6 +158,7 @@ impl<D: Disk> Shard<D> {
             background,
             next_heartbeat: now,
             next_heartbeat_for_all: now,
+            owes_review: false,
             beats_behind: 0,
             fetches_setup: false,
             stop: None,
@@ -181,6 +186,10 @@ impl<D: Disk> Shard<D> {
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.
         self.complete()?;
+        // Other shards wait for rounds, and a replica is free only between two of them.
+        if !messages.is_empty() || !self.turn.shares.is_empty() || self.groups.has_rounds() {
+            self.advance_rounds(messages);
+        }
         // Paused work goes on before requests arrive, so that they meet a free replica when it ends.
         if self.groups.is_any_busy() {
             self.resume();
@@ -481,6 +490,7 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Compacted(id, result) => {
                 store.finish_job(turn, log, peers, groups, StoreJob::stepped(id, result))
             }
+            ShardMessage::Share(..) | ShardMessage::RanShare(_) => unreachable!("the turn takes these first"),
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);
@@ -532,8 +542,15 @@ impl<D: Disk> Shard<D> {
             self.next_heartbeat = Time((now.0 / HEARTBEAT_INTERVAL_US + 1) * HEARTBEAT_INTERVAL_US);
             self.heartbeat();
             self.expire();
-            self.review();
+            self.owes_review = self.groups.has_rounds() && !self.owes_review;
+            if !self.owes_review {
+                self.review();
+            }
             self.advance_stop();
+            self.route_outputs();
+        } else if self.owes_review && !self.groups.has_rounds() {
+            self.owes_review = false;
+            self.review();
             self.route_outputs();
         }
         self.peers.compare_clocks(&self.turn, self.cluster.current());
@@ -612,6 +629,7 @@ impl<D: Disk> Shard<D> {
             turn.directory.review_claim(turn.now);
             cluster.examine(turn, peers);
         }
+        turn.workers.review(turn.shard, &turn.directory);
         groups.review_rollback(turn, log);
         if !turn.is_stopping {
             log.look_at_files(turn.now); // else closing the log does that
@@ -876,7 +894,10 @@ impl<D: Disk> Shard<D> {
 
     /// Whether the next turn has work already.
     pub(crate) fn has_more(&self) -> bool {
-        self.turn.has_more || self.front.has_more() || self.groups.is_any_busy()
+        self.turn.has_more
+            || self.front.has_more()
+            || self.groups.is_any_busy()
+            || !self.turn.shares.is_empty()
     }
 
     /// When the next turn is due even if nothing arrives.

@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use raft::{NodeId, Time};
 use runtime::pulse::Pulse;
+use runtime::pulse::Task;
 use snapshot::Lookups;
 
 use super::answers::Answers;
 use super::mesh::Mesh;
+use super::message::{ShardMessage, ShareId};
 use super::pacer::Pacer;
 use super::settings::ShardSettings;
+use super::workers::Workers;
 use crate::app::Valid;
+use crate::app::rounds::Share;
 use crate::base::fatal::Fatal;
 use crate::base::health::Health;
 use crate::base::io::Action;
@@ -22,6 +26,9 @@ use crate::metrics::ShardMetrics;
 
 /// Reads the boot clock.
 pub(crate) type Clock = Rc<dyn Fn() -> Time>;
+
+/// A share of a round with its task, and the time for which that has run.
+type RunningShare = (ShareId, Task<Result<Box<dyn Share>, String>>, Duration);
 
 /// The inputs and outputs that belong to no single part. It is reused from turn to turn.
 pub(crate) struct Turn {
@@ -41,6 +48,9 @@ pub(crate) struct Turn {
     pub(super) pacer: Pacer,
     /// Pauses the long work of state machines.
     pub(super) pulse: Pulse,
+    pub(super) workers: Workers,
+    /// The shares that this shard runs, for its own rounds or for others.
+    pub(super) shares: Vec<RunningShare>,
     clock: Clock,
     /// The time that state machines have worked since the last review.
     machine_us: u64,
@@ -74,6 +84,8 @@ impl Turn {
             setup: Rc::new(setup),
             now,
             pulse: Pulse::new(move || Duration::from_micros(pulse_clock().0), settings.units_per_look),
+            workers: Workers::new(&settings),
+            shares: Vec::new(),
             shard: settings.shard,
             directory: Arc::clone(&settings.directory),
             settings,
@@ -88,6 +100,19 @@ impl Turn {
             has_more: false,
             wake_at: Time::NEVER,
             fatal: None,
+        }
+    }
+
+    /// Has a shard run a share.
+    pub(super) fn send_share(&mut self, worker: u16, id: ShareId, mut share: Box<dyn Share>) {
+        if worker == self.shard {
+            self.shares.push((
+                id,
+                self.pulse.task(move || snapshot::caught(|| share.run()).map(|()| share)),
+                Duration::ZERO,
+            ));
+        } else {
+            self.mesh.send(worker, ShardMessage::Share(id, share));
         }
     }
 

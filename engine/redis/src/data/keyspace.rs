@@ -374,6 +374,20 @@ pub trait Keyspace: Parts {
     /// The last number that was drawn.
     fn drawn(&self) -> u64;
 
+    /// Names the key for which the next ids are drawn.
+    fn aim_ids(&mut self, _db: u8, _key: &[u8]) {}
+
+    /// The id for parts that a drawn number gives.
+    fn id_of(&self, drawn: u64) -> u64 {
+        drawn
+    }
+
+    /// A new id for parts.
+    fn draw_id(&mut self) -> u64 {
+        let drawn = self.draw();
+        self.id_of(drawn)
+    }
+
     /// Tells of a keyspace event, if this node wants those of its class.
     fn notify(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
         let _ = (class, event, db, key);

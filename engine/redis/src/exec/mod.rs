@@ -10,6 +10,7 @@ pub(crate) mod counters;
 pub(crate) mod deciding;
 pub mod notice;
 pub(crate) mod operation;
+pub mod pieces;
 pub(crate) mod rehearsal;
 pub mod screen;
 pub(crate) mod scripts;

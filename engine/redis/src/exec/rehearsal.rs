@@ -445,6 +445,10 @@ impl Keyspace for Rehearsal<'_> {
         self.drawn
     }
 
+    fn id_of(&self, drawn: u64) -> u64 {
+        self.base.id_of(drawn)
+    }
+
     fn drawn(&self) -> u64 {
         self.drawn
     }

@@ -288,6 +288,7 @@ fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mu
             Access::Check => (Access::Check, 0),
             Access::Read(keys) => (Access::Read(keys), keys.now_ms()),
             Access::Write(keys) => {
+                keys.aim_ids(call.db, args.get(1).copied().unwrap_or_default());
                 let log_ms = keys.now_ms();
                 (Access::Write(keys), log_ms)
             }

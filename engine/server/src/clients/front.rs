@@ -89,7 +89,10 @@ impl Front for Clients {
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
-            Message::Relocate(directive) => self.follow_directive(&directive),
+            Message::Relocate(directive) => {
+                self.follow_directive(&directive);
+                self.review_bundling();
+            }
             Message::Surveyed(under_way) => drop(under_way),
             Message::Subscribed => self.messaging.note_subscriptions(),
         }
@@ -125,6 +128,7 @@ impl Front for Clients {
                 self.note_hosts(&requests);
                 self.order_requests(&mut requests);
             }
+            self.bundle_requests(&mut requests);
             dispatch(&offers(&requests));
         }
         if !arrivals.is_empty() {
@@ -166,6 +170,7 @@ impl Front for Clients {
         self.follow_table(host);
         self.follow_quorums();
         self.review_relocation(host);
+        self.review_bundling();
         if self.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed) {
             self.directory
                 .shard(self.shard)
@@ -217,7 +222,10 @@ impl Front for Clients {
         if self.has_groups && (to.is_ordered || to.is_step()) {
             return self.on_ordered_answer(to, outcome, bytes);
         }
-        if outcome == Outcome::Outdated && self.retry(Ticket { is_ordered: false, ..to }, outcome, &bytes) {
+        if outcome == Outcome::Outdated
+            && !matches!(to.purpose, node::request::Purpose::Bundle(_))
+            && self.retry(Ticket { is_ordered: false, ..to }, outcome, &bytes)
+        {
             return;
         }
         self.on_answer(to, outcome, bytes);
@@ -237,6 +245,7 @@ impl Front for Clients {
 
     fn has_more(&self) -> bool {
         self.parsing.has_more()
+            || self.bundling.has_more()
             || self.messaging.has_more()
             || self.connections.has_output()
             || self.cross_group.has_more

@@ -49,6 +49,7 @@ impl Clients {
                 clients().filter(|client| client.replies.speculative().is_open()).count(),
             ),
             ("connections with requests in order", self.cross_group.order.len()),
+            ("bundles", self.bundling.len()),
             ("connections in transit", self.shared.transit.moves()),
             ("surveys of connections", self.shared.transit.surveys()),
             ("transactions", self.cross_group.len()),

@@ -6,12 +6,14 @@
 //! |---|---|
 //! | `connection` | each connection with its input, replies and limits, and its way to another shard |
 //! | `requests` | the way from bytes to requests, and from answers to replies |
+//! | `bundling` | the requests that travel together, so that several cores can apply them |
 //! | `cross_group` | the order of requests across groups, and the transactions that keep it |
 //! | `suspended` | commands that take several steps, such as BLPOP and MIGRATE |
 //! | `messaging` | subscriptions, invalidations and broadcasts |
 //! | `operators` | the commands that watch or pause other clients, and the statistics |
 
 mod bodies;
+mod bundling;
 mod connection;
 mod cross_group;
 mod front;
@@ -78,6 +80,7 @@ struct Clients {
     /// The total of all connections, as of their last flush.
     usage: Usage,
     parsing: Parsing,
+    bundling: bundling::Bundling,
     messaging: Messaging,
     /// The buffer in which one reply at a time is built.
     scratch: Vec<u8>,
@@ -124,6 +127,7 @@ impl Clients {
             reply_limits: ReplyLimits::new(settings.memory_bytes, settings.directory.placement.shards),
             usage: Usage::default(),
             parsing: Parsing::default(),
+            bundling: bundling::Bundling::new(settings.options.rounds),
             messaging: Messaging::new(settings),
             scratch: Vec::new(),
             blocking: Blocking::new(Home {

@@ -1,7 +1,11 @@
 //! [`Kv`] as the application of a replica: from the bytes of requests to commands, and its head in checkpoints.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use node::app::bundle::Bundle;
+use node::app::rounds::{RoundBundle, Shares};
+use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
 use redis::cross_group::{Reach, Step, StepAction};
@@ -12,10 +16,13 @@ use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
 
 use super::databases::{range_tombstones, restore_head, save_head, save_range_tombstones};
+use super::drawing::Drawing;
 use super::entry::{self, map_key, restore_key};
+use super::expiring_pieces::is_expiry;
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
 use super::removals::{command_fits, step_fits};
+use super::round::pieces;
 use crate::audience::Audience;
 use crate::relayed;
 use crate::setup::RedisSetup;
@@ -23,7 +30,7 @@ use node::app::{
     Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
     Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, RoomFor, Status, Stored, Verdict,
 };
-use node::base::level::{ESTIMATES, Level};
+use node::base::level::{BUNDLES, ESTIMATES, Level};
 
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
 const CACHED_KEYS: usize = 2048;
@@ -50,6 +57,13 @@ impl App for Kv {
             return Verdict::APPEND;
         }
         let Ok(command) = Command::decode(bytes) else {
+            if let Some(bundle) = Bundle::logged(bytes) {
+                return Verdict::plain(
+                    intake,
+                    || true,
+                    || pieces(bundle, &(0..snapshot::PARTITIONS)).all(is_expiry),
+                );
+            }
             let step = Step::decode(bytes).filter(Step::is_write);
             return Verdict::plain(
                 intake,
@@ -69,14 +83,14 @@ impl App for Kv {
     }
 
     fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
-        redis::codec::stamp(request, unix_ms)
+        redis::codec::stamp(request, unix_ms) || Bundle::stamp(request, unix_ms)
     }
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
             Matter::Commands { commands, are_forwarded, may_span, group, term, proposed } => {
-                self.locking.borrow_mut().may_span = may_span;
-                self.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
+                self.group.locking.borrow_mut().may_span = may_span;
+                self.group.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
                 self.decide_commands(unix_ms, commands)
             }
             Matter::Due(request) => self
@@ -90,7 +104,8 @@ impl App for Kv {
             }
             Matter::Handover => {
                 let as_read = |query| Decided::Read { query, published: Vec::new() };
-                self.watches
+                self.group
+                    .watches
                     .borrow()
                     .as_queries()
                     .into_iter()
@@ -109,12 +124,15 @@ impl App for Kv {
 
     fn tune(&mut self, conditions: &Conditions<'_>) {
         let &Conditions { now, level, setup, dataset_bytes, some_can_spare, tells_changes, .. } = conditions;
-        if let (receivers @ None, Some(facts)) = (&mut self.decider.get_mut().receivers, conditions.front) {
+        if let (receivers @ None, Some(facts)) =
+            (&mut self.group.decider.get_mut().receivers, conditions.front)
+        {
             *receivers = Arc::clone(facts).downcast::<Audience>().ok().map(|audience| audience as _);
         }
         if let Some(bytes) = self.memory_share(conditions.founded_groups) {
             self.store.set_rows_bytes_max(bytes);
         }
+        self.group.expects_rounds = conditions.shards > 1 && level >= BUNDLES.needs;
         self.retune(Tuning {
             settings: RedisSetup::of(setup).map(|setup| setup.settings).unwrap_or_default(),
             dataset_bytes,
@@ -145,7 +163,7 @@ impl App for Kv {
             return Ran::NeedsTask;
         }
         let level = pass.level;
-        (self.writer, self.entry) = (pass.writer, entry);
+        (self.writer, self.entry, self.drawing) = (pass.writer, entry, Drawing::default());
         match &Command::decode(command) {
             Ok(command) if !pass.has_blocks(|| self.look_at(command, level)) => Ran::NeedsBlocks,
             Ok(command) => {
@@ -156,6 +174,9 @@ impl App for Kv {
                 if self.run(command, reply) { Ran::Done } else { Ran::Unknown }
             }
             Err(error) => {
+                if let Some(bundle) = Bundle::logged(command) {
+                    return self.apply_bundle((command, bundle), pass, reply);
+                }
                 match Step::decode(command) {
                     Some(step) if !pass.has_blocks(|| self.look_at_step(&step, level)) => {
                         return Ran::NeedsBlocks;
@@ -166,6 +187,18 @@ impl App for Kv {
                 Ran::Unknown
             }
         }
+    }
+
+    fn has_bundles(&self) -> bool {
+        true
+    }
+
+    fn fork(&mut self, bundles: &Arc<[RoundBundle]>, ranges: &[Range<usize>]) -> Result<Shares, Serial> {
+        self.lend_shares(bundles, ranges)
+    }
+
+    fn take_back(&mut self, shares: Shares) {
+        self.merge_shares(shares);
     }
 
     fn note_skip(&mut self, _entry: EntryId, command: &[u8]) {
@@ -194,9 +227,10 @@ impl App for Kv {
                 self.count_lookup();
             }
             Ok(command) => self.read_and_count(command, reply),
-            Err(error) => match Step::decode(query) {
-                Some(step) => self.answer_step(&step, reply),
-                None => refuse(*error, reply),
+            Err(error) => match (Step::decode(query), Bundle::reading(query)) {
+                (Some(step), _) => self.answer_step(&step, reply),
+                (_, Some(bundle)) => self.answer_bundle((query, bundle), reply),
+                (None, None) => refuse(*error, reply),
             },
         }
         Ran::Done
@@ -219,8 +253,8 @@ impl App for Kv {
             *counts = Counts {
                 keys: Some(self.len() as u64),
                 databases: self.counts.by_database().collect(),
-                expired: self.expired_total,
-                functions: self.function_counts.of(&self.databases.libraries),
+                expired: self.statistics.expired_total,
+                functions: self.group.function_counts.of(&self.databases.libraries),
                 differs_at: None,
             };
         }
@@ -235,16 +269,16 @@ impl App for Kv {
                 expiring: self.counts.expiring(),
                 evicted: self.eviction.total,
                 awaited: self.databases.queues.awaited(),
-                expired_fields: self.expired_fields,
-                hits: self.hits.get(),
-                misses: self.misses.get(),
+                expired_fields: self.statistics.expired_fields,
+                hits: self.statistics.hits.get(),
+                misses: self.statistics.misses.get(),
                 can_spare: self.can_spare(),
                 slots: self.slots().end - self.slots().start,
                 eviction_bar: self.eviction.victims.get().bar,
             },
             maintenance: match self.databases.dropped() {
                 Some(_) => Maintenance::Due,
-                None if self.has_leftovers() || self.sweep.is_some() || self.wants_counting() => {
+                None if self.has_leftovers() || self.group.sweep.is_some() || self.wants_counting() => {
                     Maintenance::CanWait
                 }
                 None => Maintenance::Done,
@@ -255,7 +289,8 @@ impl App for Kv {
 
     fn relay_events(&mut self, put: &mut dyn FnMut(Addressee, &[u8])) {
         let mut bytes = Vec::new();
-        for notice in self.notices.iter().skip(std::mem::replace(&mut self.relayed, self.notices.len())) {
+        for notice in self.notices.iter().skip(std::mem::replace(&mut self.group.relayed, self.notices.len()))
+        {
             bytes.clear();
             relayed::encode(notice, self.tuning.level, &mut bytes)
                 .into_iter()
@@ -269,16 +304,16 @@ impl App for Kv {
     }
 
     fn take_events(&mut self) -> Option<Events> {
-        self.relayed = 0;
-        if !self.locking.get_mut().notices.is_empty() {
-            self.notices.append(&mut self.locking.get_mut().notices);
+        self.group.relayed = 0;
+        if !self.group.locking.get_mut().notices.is_empty() {
+            self.notices.append(&mut self.group.locking.get_mut().notices);
         }
-        self.notices.extend(self.decider.get_mut().take_calls().map(Notice::Calls));
+        self.notices.extend(self.group.decider.get_mut().take_calls().map(Notice::Calls));
         (!self.notices.is_empty()).then(|| Box::new(std::mem::take(&mut self.notices)) as Events)
     }
 
     fn maintain(&mut self) {
-        match self.sweep {
+        match self.group.sweep {
             _ if self.databases.dropped().is_some() => self.free_space(),
             _ if self.has_leftovers() => self.free_leftovers(),
             Some(sweep) => self.sweep_some(sweep),
@@ -305,7 +340,7 @@ impl Stored for Kv {
                 return Err(RestoreError::new("the files are those of other slots"));
             }
             (self.counting.unweighed, tombstones) = (usize::MAX, range_tombstones(bytes));
-            self.sweep = (databases.drawn > 0).then(Sweep::default);
+            self.group.sweep = (databases.drawn > 0).then(Sweep::default);
             (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
             let scripts = &self.databases.scripts;
             self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));
@@ -366,8 +401,20 @@ impl Kv {
             .min(self.databases.stages.due_ms())
     }
 
+    /// Whether its leader is to append an empty bundle, so that the large values to come [keep their parts](super::drawing) in their partitions.
+    fn lacks_counters(&self) -> bool {
+        self.group.expects_rounds
+            && self.databases.counters.is_none()
+            && !self.has_neighbours()
+            && !self.is_empty()
+    }
+
     fn due_ms(&self) -> u64 {
-        if self.due_eviction().is_some() { 0 } else { self.deadline_ms().min(self.databases.first_field_ms) }
+        if self.due_eviction().is_some() || self.lacks_counters() {
+            0
+        } else {
+            self.deadline_ms().min(self.databases.first_field_ms)
+        }
     }
 
     /// The eviction, the pruning or the time entry that is due before `request`, if one is.
@@ -386,7 +433,20 @@ impl Kv {
         };
         self.choose_eviction(unix_ms)
             .or_else(|| self.choose_pruning(request, unix_ms))
-            .or_else(|| (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(time))
+            .or_else(|| {
+                (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(|| {
+                    matches!(Command::decode(request), Ok(Command::Time { .. }))
+                        .then(|| self.choose_expiries(unix_ms))
+                        .flatten()
+                        .unwrap_or_else(time)
+                })
+            })
+            .or_else(|| {
+                let bundle = Bundle::logged(request).filter(|_| self.databases.first_field_ms <= unix_ms)?;
+                pieces(bundle, &(0..snapshot::PARTITIONS))
+                    .find_map(|(_, piece)| self.choose_pruning(piece, unix_ms))
+            })
+            .or_else(|| self.lacks_counters().then(|| Bundle::into_logged(Bundle::encode(0, &[]))))
     }
 
     /// Bounds the cost of a write. The entries that are not applied yet add at most `pending` bytes to a key.
@@ -405,7 +465,7 @@ impl Kv {
     }
 
     fn decide_commands(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
-        let mut decider = std::mem::take(&mut *self.decider.borrow_mut());
+        let mut decider = std::mem::take(&mut *self.group.decider.borrow_mut());
         decider.tuning = self.tuning;
         self.limits.set(self.tuning.limits);
         let first = commands.next();
@@ -418,7 +478,7 @@ impl Kv {
                 &mut first.into_iter().chain(commands.take_while(|next| staged_id(next).is_none())),
             ),
         };
-        *self.decider.borrow_mut() = decider;
+        *self.group.decider.borrow_mut() = decider;
         let to_command = |redis::Decided { reply, entry, published }| match entry {
             Some(command) if self.has_neighbours() => {
                 Decided::Write { command: self.bounded(command), reply, published }
@@ -455,7 +515,7 @@ impl Kv {
     }
 
     /// Reads the keys of a write as far as it will, and returns whether they may have parts.
-    fn look_at_written(&self, command: &Command<'_>, level: Level) -> bool {
+    pub(super) fn look_at_written(&self, command: &Command<'_>, level: Level) -> bool {
         let settings = &self.tuning.settings;
         let reads_all =
             level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
@@ -479,7 +539,7 @@ impl Kv {
     }
 
     /// Prefetches the first key of each request, and then the fields that they look up.
-    fn prefetch_for(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
+    pub(super) fn prefetch_for(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
         let (has_many_keys, has_many_parts) = (self.has_many_keys(), self.may_have_many_parts());
         if !has_many_keys && !has_many_parts {
             return;

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use super::counts::Counts;
 use super::hash::Position;
@@ -68,6 +69,33 @@ struct Pass {
     is_estimate: bool,
     /// Slices in a row that missed a block and came no further.
     rounds: u32,
+}
+
+impl Counting {
+    /// The state for a worker with some partitions.
+    pub(super) fn lend(&mut self, partitions: &Range<usize>) -> Counting {
+        Counting {
+            pass: self
+                .pass
+                .as_mut()
+                .map(|pass| Box::new(Pass { counts: pass.counts.lend(partitions), ..**pass })),
+            ..Counting::default()
+        }
+    }
+
+    /// Takes back all that was lent.
+    pub(super) fn take_back<'c>(&mut self, all: impl Iterator<Item = (&'c mut Counting, &'c Range<usize>)>) {
+        let mut passes = Vec::new();
+        for (lent, partitions) in all {
+            self.is_estimate |= lent.is_estimate;
+            self.unweighed = self.unweighed.saturating_add(lent.unweighed);
+            passes.extend(lent.pass.as_mut().zip(Some(partitions)));
+        }
+        if let Some(own) = &mut self.pass {
+            own.is_estimate |= passes.iter().any(|(pass, _)| pass.is_estimate);
+            own.counts.take_back(passes.into_iter().map(|(pass, partitions)| (&mut pass.counts, partitions)));
+        }
+    }
 }
 
 impl Kv {

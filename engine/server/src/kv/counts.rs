@@ -2,8 +2,10 @@
 //! counts under the empty key, which sorts first.
 
 use super::hash::Position;
+use super::partitions::SLOTS;
 use node::compat::{KeyCount, RestoreError};
 use redis::DATABASES;
+use snapshot::PARTITIONS;
 use std::ops::Range;
 
 /// The type byte of the saved counts, at the offset where an entry has its type.
@@ -24,8 +26,47 @@ struct OfDatabase {
     expiring: usize,
     /// The memory that the keys would take. It is not saved: a start counts it again.
     bytes: u64,
-    /// The number of keys in each slot; empty until there is a key.
-    slot_lens: Vec<u32>,
+    slot_lens: SlotLens,
+}
+
+/// The number of keys in each slot, by partition. Nothing is allocated before there is a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct SlotLens(Vec<Option<Box<[u32; SLOTS]>>>);
+
+impl SlotLens {
+    /// From the numbers of some slots.
+    fn of(slots: Range<u16>, lens: impl Iterator<Item = u32>) -> SlotLens {
+        let mut all = SlotLens::default();
+        slots
+            .zip(lens)
+            .filter(|(slot, len)| *len > 0 && *slot < redis::SLOT_COUNT)
+            .for_each(|(slot, len)| *all.get_mut(slot) = len);
+        all
+    }
+
+    fn get(&self, slot: u16) -> u32 {
+        self.0
+            .get(usize::from(slot) / SLOTS)
+            .and_then(Option::as_ref)
+            .map_or(0, |lens| lens[usize::from(slot) % SLOTS])
+    }
+
+    #[inline]
+    fn get_mut(&mut self, slot: u16) -> &mut u32 {
+        if self.0.is_empty() {
+            self.0.resize(PARTITIONS, None);
+        }
+        &mut self.0[usize::from(slot) / SLOTS].get_or_insert_with(|| Box::new([0; SLOTS]))
+            [usize::from(slot) % SLOTS]
+    }
+
+    /// Moves some partitions to another one.
+    fn hand_over(&mut self, to: &mut SlotLens, partitions: Range<usize>) {
+        if let Some(own) = self.0.get_mut(partitions.clone()) {
+            to.0.resize_with(PARTITIONS, || None);
+            to.0[partitions].swap_with_slice(own);
+        }
+    }
 }
 
 impl Counts {
@@ -80,7 +121,7 @@ impl Counts {
 
     /// How many keys of database 0 a slot has.
     pub(super) fn slot_len(&self, slot: u16) -> usize {
-        self.databases[0].slot_len(self.slots.start, slot)
+        self.databases[0].slot_lens.get(slot) as usize
     }
 
     /// Counts a key that was created or deleted.
@@ -89,13 +130,13 @@ impl Counts {
             return;
         }
         let database = &mut self.databases[usize::from(db)];
-        if database.slot_lens.is_empty() {
-            database.slot_lens = vec![0; self.slots.len()];
-        }
-        // None for a slot of another group, whose keys no plan sends here.
-        let at = position.slot().checked_sub(self.slots.start);
+        // No plan sends the keys of another group's slots here.
         let mut others = 1;
-        let slot_len = at.and_then(|at| database.slot_lens.get_mut(usize::from(at))).unwrap_or(&mut others);
+        let slot_len = if self.slots.contains(&position.slot()) {
+            database.slot_lens.get_mut(position.slot())
+        } else {
+            &mut others
+        };
         if exists {
             *slot_len += 1;
             database.len += 1;
@@ -143,17 +184,41 @@ impl Counts {
             .databases
             .iter_mut()
             .zip(&arrived.databases)
-            .filter(|(own, other)| own.len + other.len > 0 || !own.slot_lens.is_empty())
+            .filter(|(own, other)| own.len + other.len > 0 || !own.slot_lens.0.is_empty())
         {
-            let len_of =
-                |slot| own.slot_len(self.slots.start, slot) + other.slot_len(arrived.slots.start, slot);
-            own.slot_lens =
-                slots.clone().map(|slot| u32::try_from(len_of(slot)).unwrap_or(u32::MAX)).collect();
-            own.len = own.slot_lens.iter().map(|len| *len as usize).sum();
+            let lens =
+                slots.clone().map(|slot| own.slot_lens.get(slot).saturating_add(other.slot_lens.get(slot)));
+            (own.len, own.slot_lens) =
+                (lens.clone().map(|len| len as usize).sum(), SlotLens::of(slots.clone(), lens));
             (own.expiring, own.bytes) =
                 (own.expiring + other.expiring, own.bytes.saturating_add(other.bytes));
         }
         self.slots = slots;
+    }
+
+    /// The counts for a worker: the slots of its partitions, and copies of the sums.
+    pub(super) fn lend(&mut self, partitions: &Range<usize>) -> Counts {
+        let databases = self.databases.each_mut().map(|own| {
+            let mut lent = OfDatabase { slot_lens: SlotLens::default(), ..*own };
+            own.slot_lens.hand_over(&mut lent.slot_lens, partitions.clone());
+            lent
+        });
+        Counts { slots: self.slots(), databases }
+    }
+
+    /// Takes back all that was lent, and adds what each worker has changed of the sums.
+    pub(super) fn take_back<'c>(&mut self, all: impl Iterator<Item = (&'c mut Counts, &'c Range<usize>)>) {
+        let before = self.databases.each_ref().map(|own| (own.len, own.expiring, own.bytes));
+        for (lent, partitions) in all {
+            for ((own, lent), (len, expiring, bytes)) in
+                self.databases.iter_mut().zip(&mut lent.databases).zip(before)
+            {
+                lent.slot_lens.hand_over(&mut own.slot_lens, partitions.clone());
+                own.len = own.len.saturating_add(lent.len).saturating_sub(len);
+                own.expiring = own.expiring.saturating_add(lent.expiring).saturating_sub(expiring);
+                own.bytes = own.bytes.saturating_add(lent.bytes).saturating_sub(bytes);
+            }
+        }
     }
 
     /// Swaps the counts of two databases.
@@ -171,13 +236,13 @@ impl Counts {
         out.extend_from_slice(&self.slots.start.to_le_bytes());
         out.extend_from_slice(&self.slots.end.to_le_bytes());
         if is_plain {
-            self.databases[0].save(self.slots.len(), &mut out);
+            self.databases[0].save(self.slots(), &mut out);
             return out;
         }
         for (db, database) in (0..).zip(&self.databases).filter(|(_, database)| database.len > 0) {
             out.push(db);
             out.extend_from_slice(&(database.expiring as u64).to_le_bytes());
-            database.save(self.slots.len(), &mut out);
+            database.save(self.slots(), &mut out);
         }
         out
     }
@@ -193,13 +258,13 @@ impl Counts {
         let slots = u16::from_le_bytes([a, b])..u16::from_le_bytes([c, d]);
         let mut counts = Self::new(slots);
         match flags {
-            0 => (counts.databases[0], rest) = OfDatabase::restore(counts.slots.len(), rest)?,
+            0 => (counts.databases[0], rest) = OfDatabase::restore(counts.slots(), rest)?,
             BY_DATABASE => {
                 while let Some((&[db], behind)) = rest.split_first_chunk() {
                     let database = counts.databases.get_mut(usize::from(db));
                     let database = database.ok_or_else(|| wrong("are of a database that there is not"))?;
                     let (expiring, behind) = number(behind)?;
-                    (*database, rest) = OfDatabase::restore(counts.slots.len(), behind)?;
+                    (*database, rest) = OfDatabase::restore(counts.slots.clone(), behind)?;
                     database.expiring = expiring;
                 }
             }
@@ -223,28 +288,23 @@ fn number(bytes: &[u8]) -> Result<(usize, &[u8]), RestoreError> {
 }
 
 impl OfDatabase {
-    fn slot_len(&self, start: u16, slot: u16) -> usize {
-        let at = slot.checked_sub(start);
-        at.and_then(|at| self.slot_lens.get(usize::from(at))).map_or(0, |&len| len as usize)
-    }
-
-    fn save(&self, slots: usize, out: &mut Vec<u8>) {
+    fn save(&self, slots: Range<u16>, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.len as u64).to_le_bytes());
-        for at in 0..slots {
-            out.extend_from_slice(&self.slot_lens.get(at).copied().unwrap_or(0).to_le_bytes());
+        for slot in slots {
+            out.extend_from_slice(&self.slot_lens.get(slot).to_le_bytes());
         }
     }
 
-    fn restore(slots: usize, bytes: &[u8]) -> Result<(Self, &[u8]), RestoreError> {
+    fn restore(slots: Range<u16>, bytes: &[u8]) -> Result<(Self, &[u8]), RestoreError> {
         let (len, rest) = number(bytes)?;
         let (lens, rest) =
-            rest.split_at_checked(4 * slots).ok_or_else(|| wrong("are not one for each slot"))?;
+            rest.split_at_checked(4 * slots.len()).ok_or_else(|| wrong("are not one for each slot"))?;
         let slot_lens: Vec<u32> = lens.as_chunks().0.iter().map(|&len| u32::from_le_bytes(len)).collect();
         let counted = slot_lens.iter().try_fold(0_usize, |sum, &len| sum.checked_add(len as usize));
         if counted.is_none_or(|counted| counted > len) {
             return Err(wrong("do not add up"));
         }
-        let slot_lens = if len == 0 { Vec::new() } else { slot_lens };
+        let slot_lens = SlotLens::of(slots, slot_lens.into_iter());
         Ok((Self { len, expiring: 0, bytes: 0, slot_lens }, rest))
     }
 }

@@ -13,6 +13,7 @@ use redis::{DATABASES, StoredScripts};
 use snapshot::RangeTombstones;
 
 use super::counts::Counts;
+use super::drawing::Counters;
 use super::hash::Position;
 use super::ledger::Ledger;
 use super::moving::Moves;
@@ -46,6 +47,9 @@ const HAS_MOVES: u8 = 7;
 /// Saved flag, from feature level 3 on: the length and the store's range tombstones follow, then a head without this flag.
 const HAS_RANGE_TOMBSTONES: u8 = 8;
 
+/// Saved flag, from feature level 4 on: the counters of the partitions follow, then a head without this flag.
+const HAS_COUNTERS: u8 = 9;
+
 /// What stands in front of the rest of the head, if the store has range tombstones.
 pub(super) fn save_range_tombstones(tombstones: &RangeTombstones) -> Vec<u8> {
     let (mut head, mut encoded) = (Vec::new(), Vec::new());
@@ -70,6 +74,12 @@ fn take_range_tombstones(rest: &mut Pack<'_>) -> Result<RangeTombstones, Restore
 /// precede them unless the databases are in their default state.
 pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
     let mut head = Vec::new();
+    if let Some(counters) =
+        databases.counters.as_ref().filter(|_| !runtime::mutant!("round.counters_not_saved"))
+    {
+        head.extend([DATABASES_TYPE, HAS_COUNTERS]);
+        counters.encode(&mut head);
+    }
     if let Some(moves) = &databases.moves {
         head.extend([DATABASES_TYPE, HAS_MOVES]);
         pack::put(&mut head, &moves.encode());
@@ -118,6 +128,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
     take_range_tombstones(rest)?;
+    let counters = section(rest, HAS_COUNTERS, Counters::decode)?;
     let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
@@ -132,6 +143,7 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
     Ok((
         counts,
         Databases {
+            counters,
             moves,
             ledger,
             stages,
@@ -183,8 +195,10 @@ pub(super) struct Databases {
     pub(super) first_due: Position,
     /// A lower bound of the deadlines of all fields. `u64::MAX`: no field has one.
     pub(super) first_field_ms: u64,
-    /// The last number that was [drawn](redis::Keyspace::draw).
+    /// The highest number that was [drawn](redis::Keyspace::draw).
     pub(super) drawn: u64,
+    /// `None`: the group has applied no bundle.
+    pub(super) counters: Option<Counters>,
     /// The libraries of functions, encoded.
     pub(super) libraries: Rc<[u8]>,
     pub(super) scripts: StoredScripts,
@@ -210,6 +224,7 @@ impl Default for Databases {
             first_due: Position::END,
             first_field_ms: u64::MAX,
             drawn: 0,
+            counters: None,
             libraries: Rc::default(),
             scripts: StoredScripts::default(),
             queues: Queues::default(),
@@ -222,7 +237,67 @@ impl Default for Databases {
     }
 }
 
+/// What the commands of a bundle read and change of the databases.
+#[derive(Clone)]
+pub(super) struct Excerpt {
+    now_ms: u64,
+    ahead_ms: u64,
+    first_due: Position,
+    first_field_ms: u64,
+    drawn: u64,
+    counters: Option<Counters>,
+    spaces: [u16; COUNT],
+}
+
 impl Databases {
+    pub(super) fn excerpt(&self) -> Excerpt {
+        let Databases { now_ms, ahead_ms, first_due, first_field_ms, drawn, spaces, .. } = *self;
+        Excerpt {
+            now_ms,
+            ahead_ms,
+            first_due,
+            first_field_ms,
+            drawn,
+            spaces,
+            counters: self.counters.clone(),
+        }
+    }
+
+    pub(super) fn of_excerpt(
+        Excerpt { now_ms, ahead_ms, first_due, first_field_ms, drawn, spaces, counters }: Excerpt,
+    ) -> Databases {
+        Databases {
+            now_ms,
+            ahead_ms,
+            first_due,
+            first_field_ms,
+            drawn,
+            spaces,
+            counters,
+            ..Databases::default()
+        }
+    }
+
+    /// Takes the changes of the worker that has had some partitions. The time advances only as the bundles are joined.
+    pub(super) fn merge(&mut self, other: &Excerpt, partitions: std::ops::Range<usize>) {
+        if !runtime::mutant!("round.deadline_lost") {
+            self.note_due(other.first_due);
+        }
+        if runtime::mutant!("round.joins_at_last_time") {
+            self.now_ms = other.now_ms;
+        }
+        (self.first_field_ms, self.drawn) =
+            (self.first_field_ms.min(other.first_field_ms), self.drawn.max(other.drawn));
+        if let Some((own, other)) = self.counters.as_mut().zip(other.counters.as_ref()) {
+            own.0[partitions.clone()].copy_from_slice(&other.0[partitions]);
+        }
+    }
+
+    /// Gives each partition a counter, unless it has one.
+    pub(super) fn divide_counter(&mut self) {
+        self.counters.get_or_insert_with(|| Counters::at(self.drawn));
+    }
+
     /// The position of a key of a database.
     pub(super) fn position(&self, db: u8, key: &[u8]) -> Position {
         Position::of(key).within(self.space(db))

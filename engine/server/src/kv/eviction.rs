@@ -71,6 +71,19 @@ impl Eviction {
         }
     }
 
+    /// The state for a worker with some partitions.
+    pub(super) fn lend(&self, partitions: &std::ops::Range<usize>) -> Eviction {
+        Eviction {
+            usages: self.usages(|usages| Box::new(RefCell::new(usages.lend(partitions)))),
+            ..Eviction::default()
+        }
+    }
+
+    pub(super) fn take_back(&mut self, lent: &Eviction, partitions: &std::ops::Range<usize>) {
+        self.usages(|own| lent.usages(|lent| own.swap(lent, partitions)));
+        self.writes += lent.writes;
+    }
+
     pub(super) fn forget_all(&mut self, tuning: &Tuning) {
         self.usages = None;
         self.tune(tuning);

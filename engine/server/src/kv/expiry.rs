@@ -136,13 +136,7 @@ impl Kv {
                 .of(position)
                 .filter(|_| !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire"));
             // A deadline may be left from an older value that was overwritten without being read.
-            let keys = self
-                .briefs_until(position, Bound::Excluded(&position.next().to_saved()))
-                .take_while(|found| found.0 == position && db.is_some());
-            let keys = keys.filter(|(_, _, brief)| brief.front.expires.is_some_and(|at| at.get() <= now_ms));
-            let keys = Vec::from_iter(
-                keys.filter_map(|(_, key, brief)| Some((key.to_vec(), self.weighed(position, key, brief)?))),
-            );
+            let keys = db.map(|_| self.expired_at(position, now_ms)).unwrap_or_default();
             if let (Some(Spared::Keys(locked)), Some(db)) = (spared, db)
                 && keys.iter().any(|(key, _)| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
             {
@@ -155,6 +149,15 @@ impl Kv {
         (expired, first_spared.unwrap_or(Position::END))
     }
 
+    /// The keys at a position that have expired by `now_ms`.
+    pub(super) fn expired_at(&self, position: Position, now_ms: u64) -> Vec<(Vec<u8>, (Weight, Owned))> {
+        let keys = self
+            .briefs_until(position, Bound::Excluded(&position.next().to_saved()))
+            .take_while(|found| found.0 == position);
+        let keys = keys.filter(|(_, _, brief)| brief.front.expires.is_some_and(|at| at.get() <= now_ms));
+        keys.filter_map(|(_, key, brief)| Some((key.to_vec(), self.weighed(position, key, brief)?))).collect()
+    }
+
     /// Reads what [`remove_some_expired`](Self::remove_some_expired) will read at that time.
     pub(super) fn look_at_due(&self, now_ms: u64, spared: Option<&Spared>) {
         let now_ms = now_ms.max(self.databases.now_ms);
@@ -164,19 +167,22 @@ impl Kv {
     }
 
     pub(super) fn remove_some_expired(&mut self) {
-        let until_ms =
-            self.databases.now_ms.min(if let Some(Spared::After(ms)) = self.spared { ms } else { u64::MAX });
+        let until_ms = self.databases.now_ms.min(if let Some(Spared::After(ms)) = self.group.spared {
+            ms
+        } else {
+            u64::MAX
+        });
         if self.databases.first_due.deadline_ms() > until_ms {
             return;
         }
-        let (expired, next) = self.expired(until_ms, self.spared.as_ref());
+        let (expired, next) = self.expired(until_ms, self.group.spared.as_ref());
         self.databases.first_due = next;
-        self.has_only_spared = expired.is_empty() && next.deadline_ms() <= until_ms;
+        self.group.has_only_spared = expired.is_empty() && next.deadline_ms() <= until_ms;
         let mut removed = std::collections::BTreeSet::new();
         for Expired { deadline, position, db, keys } in expired {
             // The deadline of an older value may name the same keys again.
             let keys = if removed.insert(position) { keys } else { Vec::new() };
-            self.expired_total += keys.len() as u64;
+            self.statistics.expired_total += keys.len() as u64;
             for (key, (weight, owned)) in keys {
                 let db = db.expect("its keys were found");
                 self.unlink_weighed(db, position, &key, (weight, owned));
@@ -205,7 +211,7 @@ impl Kv {
         let Range { start, end } = range;
         // The scan skips the keys that earlier slices have deleted.
         let freeing =
-            self.freeing.take().filter(|freeing| freeing.range == range && freeing.remains == remains);
+            self.group.freeing.take().filter(|freeing| freeing.range == range && freeing.remains == remains);
         let (from, rounds) = freeing.map_or((start, 0), |freeing| (freeing.from, freeing.rounds));
         let waits = rounds == ROUNDS_MAX;
         let look = || {
@@ -223,11 +229,11 @@ impl Kv {
         };
         // A scan that missed a block may have skipped keys, so it is retried with fewer keys.
         let Ok(some) = (if waits { Ok(look()) } else { self.store.resident_only(look) }) else {
-            self.freeing = Some(Freeing { range, remains, from, rounds: rounds + 1 });
+            self.group.freeing = Some(Freeing { range, remains, from, rounds: rounds + 1 });
             return false;
         };
         let Some((last, ..)) = some.last() else { return true };
-        self.freeing = Some(Freeing { range, remains, from: *last, rounds: 0 });
+        self.group.freeing = Some(Freeing { range, remains, from: *last, rounds: 0 });
         for (position, key, expires, owned) in some {
             self.set_owned(&map_key(position, &key), owned, Owned::default());
             if owned.id != 0 {

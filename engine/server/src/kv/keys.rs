@@ -9,12 +9,15 @@ use redis::notice::{Event, Notice};
 use redis::types::StoredString;
 use redis::{Expires, KeysAt, Keyspace, Limits, Stop, Type, Value, Watched};
 use runtime::pulse;
+use snapshot::PARTITIONS;
 use snapshot::{NotYet, Spot, ValueMut};
 
 use super::counting::{Change, Weight};
+use super::drawing::Drawing;
 use super::entry::{head, head_bytes, map_key, saved_value};
 use super::hash::Position;
 use super::machine::{Kv, TOUCHED_MAX};
+use super::partitions::partition_of;
 use super::parts::{Owned, PARTS};
 
 /// The [work](pulse::work) of finding a key or a part, with its share of the command.
@@ -57,7 +60,7 @@ impl Keyspace for Kv {
     }
 
     fn note_expired_fields(&mut self, count: usize) {
-        self.expired_fields += count as u64;
+        self.statistics.expired_fields += count as u64;
     }
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
@@ -144,12 +147,42 @@ impl Keyspace for Kv {
     }
 
     fn draw(&mut self) -> u64 {
-        self.databases.drawn = self.databases.drawn.saturating_add(1);
-        self.databases.drawn
+        let drawn = self.drawn().saturating_add(1);
+        match (&mut self.databases.counters, self.drawing) {
+            (Some(counters), Drawing::InSection(partition)) => counters.0[partition] = drawn,
+            (Some(counters), Drawing::Alone(_)) => counters.0.fill(drawn),
+            (None, _) => {}
+        }
+        self.databases.drawn = self.databases.drawn.max(drawn);
+        drawn
     }
 
     fn drawn(&self) -> u64 {
-        self.databases.drawn
+        match (&self.databases.counters, self.drawing) {
+            (Some(counters), Drawing::InSection(partition))
+                if !runtime::mutant!("round.shares_one_counter") =>
+            {
+                counters.0[partition]
+            }
+            _ => self.databases.drawn,
+        }
+    }
+
+    fn aim_ids(&mut self, db: u8, key: &[u8]) {
+        if let (Some(_), Drawing::Alone(partition), ..=redis::KEY_BYTES_MAX) =
+            (&self.databases.counters, &mut self.drawing, key.len())
+        {
+            *partition = partition_of(self.last_key.get_mut().locate(self.databases.space(db), key).0.slot());
+        }
+    }
+
+    fn id_of(&self, drawn: u64) -> u64 {
+        let (Drawing::Alone(partition) | Drawing::InSection(partition)) = self.drawing;
+        if self.databases.counters.is_some() {
+            drawn.wrapping_mul(PARTITIONS as u64) + partition as u64
+        } else {
+            drawn
+        }
     }
 
     #[inline]
@@ -175,7 +208,7 @@ impl Keyspace for Kv {
     }
 
     fn set_scripts(&mut self, scripts: redis::StoredScripts) {
-        self.export.get_mut().iter_mut().for_each(|export| export.note_code());
+        self.group.export.get_mut().iter_mut().for_each(|export| export.note_code());
         self.notices.push(Notice::Scripts(scripts.clone()));
         self.databases.scripts = scripts;
     }
@@ -185,7 +218,7 @@ impl Keyspace for Kv {
     }
 
     fn set_libraries(&mut self, libraries: &[u8]) {
-        self.export.get_mut().iter_mut().for_each(|export| export.note_code());
+        self.group.export.get_mut().iter_mut().for_each(|export| export.note_code());
         self.databases.libraries = libraries.into();
     }
 
@@ -324,17 +357,17 @@ impl Keyspace for Kv {
         if self.store.drops_result() {
             return Ok(());
         }
-        Ok(self.watches.borrow_mut().add(previous, token, keys)?)
+        Ok(self.group.watches.borrow_mut().add(previous, token, keys)?)
     }
 
     fn unwatch(&self, token: u64) {
         if !self.store.drops_result() {
-            self.watches.borrow_mut().remove(token);
+            self.group.watches.borrow_mut().remove(token);
         }
     }
 
     fn watched(&self, token: u64) -> Option<Vec<Watched>> {
-        self.watches.borrow().get(token)
+        self.group.watches.borrow().get(token)
     }
 }
 
@@ -372,7 +405,7 @@ impl Kv {
     /// Tells watchers, waiters and caches of a key's change.
     #[inline]
     pub(super) fn changed(&mut self, db: u8, key: &[u8]) {
-        self.watches.get_mut().touch(db, key);
+        self.group.watches.get_mut().touch(db, key);
         self.databases.queues.touch(db, key);
         self.note_for_export(db, key);
         if self.tuning.tells_changes {
@@ -390,7 +423,7 @@ impl Kv {
 
     #[inline]
     fn note_for_export(&mut self, db: u8, key: &[u8]) {
-        if let Some(export) = self.export.get_mut() {
+        if let Some(export) = self.group.export.get_mut() {
             export.note_key(db, key);
         }
     }
@@ -402,12 +435,12 @@ impl Kv {
 
     /// Breaks the watches of the existing keys in the databases that `is_wanted` selects.
     fn touch_watched(&mut self, is_wanted: impl Fn(u8) -> bool) {
-        if self.watches.get_mut().is_empty() {
+        if self.group.watches.get_mut().is_empty() {
             return;
         }
-        let watched = self.watches.get_mut().keys(is_wanted);
+        let watched = self.group.watches.get_mut().keys(is_wanted);
         for (db, key) in watched.into_iter().filter(|(db, key)| self.expires(*db, key).is_some()) {
-            self.watches.borrow_mut().touch(db, &key);
+            self.group.watches.borrow_mut().touch(db, &key);
         }
     }
 

@@ -150,7 +150,7 @@ impl Kv {
         match *action {
             StepAction::Piece { value, parts, .. } => {
                 let mut record = self.databases.ledger.take(id, &[State::Filling]).unwrap_or_default();
-                let parts_id = *record.pieces.entry(value).or_insert_with(|| self.draw());
+                let parts_id = *record.pieces.entry(value).or_insert_with(|| self.draw_id());
                 put_parts(self, parts_id, parts);
                 self.databases.ledger.insert(id, record);
             }
@@ -170,9 +170,9 @@ impl Kv {
                 self.databases.ledger.forget(forgotten, is_recovery)
             }
             StepAction::Bounded { ref spared, command } => {
-                self.spared = Some(spared.clone());
+                self.group.spared = Some(spared.clone());
                 is_known = Command::decode(command).is_ok_and(|command| self.run(&command, &mut Vec::new()));
-                self.spared = None;
+                self.group.spared = None;
             }
             StepAction::Move { bytes, .. } => {
                 let Some(step) = Move::decode(bytes) else { return false };
@@ -189,7 +189,7 @@ impl Kv {
         self.advance(time_ms);
         let Record { mut pieces, .. } = self.databases.ledger.take(id, &[State::Filling]).unwrap_or_default();
         if self.databases.ledger.bytes + body.len() > BYTES_MAX {
-            let parts_id = *pieces.entry(BODY).or_insert_with(|| self.draw());
+            let parts_id = *pieces.entry(BODY).or_insert_with(|| self.draw_id());
             self.put_part(parts_id, LAST_PART, Some(std::mem::take(&mut body)));
         }
         let record =

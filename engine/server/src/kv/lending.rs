@@ -44,7 +44,7 @@ impl Lender for Kv {
     }
 
     fn libraries_digest(&self) -> u64 {
-        self.function_counts.digest(&self.databases.libraries)
+        self.group.function_counts.digest(&self.databases.libraries)
     }
 
     fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>) {

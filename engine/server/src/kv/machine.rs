@@ -3,6 +3,7 @@
 use super::counting::Counting;
 use super::counts::Counts;
 use super::databases::Databases;
+use super::drawing::Drawing;
 use super::entry::LastKey;
 use super::eviction::Eviction;
 use super::expiry::Freeing;
@@ -10,8 +11,10 @@ use super::function_counts::FunctionCounts;
 use super::locks::Locking;
 use super::moving::Export;
 use super::parts::Sweep;
+use super::round::Round;
 use super::watches::Watches;
 use net::resp::reply;
+use node::app::bundle::Bundle;
 use redis::notice::{Notice, Tuning};
 use redis::{Command, Decider, DecodeError, Limits};
 use snapshot::Store;
@@ -22,6 +25,9 @@ use std::ops::Range;
 pub(super) const TOUCHED_MAX: usize = 256;
 
 /// The keys of one group.
+///
+/// A worker in a round has one with some partitions: see `share.rs`. Its store, counts and records of use are those of its partitions, its
+/// databases and tuning are copies, and its statistics and notices are merged afterwards.
 #[derive(Debug)]
 pub struct Kv {
     pub(super) store: Store,
@@ -31,15 +37,27 @@ pub struct Kv {
     pub(super) databases: Databases,
     /// The count of random numbers that answers have taken.
     pub(super) random: Cell<u64>,
-    /// Keys that were removed as they had expired.
-    pub(super) expired_total: u64,
-    /// Fields of hashes that were removed as they had expired.
-    pub(super) expired_fields: u64,
     /// Whether the last key that was looked up exists. `None`: the query has looked up none.
     pub(super) last_found: Cell<Option<bool>>,
-    /// Queries that found their key, and queries that did not.
-    pub(super) hits: Cell<u64>,
-    pub(super) misses: Cell<u64>,
+    pub(super) eviction: Eviction,
+    pub(super) tuning: Tuning,
+    /// The limits of the running command. Every entry point of the machine sets them.
+    pub(super) limits: Cell<Limits>,
+    pub(super) notices: Vec<Notice>,
+    /// [`Pass::writer`](node::app::Pass::writer) of the last entry.
+    pub(super) writer: Option<node::app::Writer>,
+    /// The running entry.
+    pub(super) entry: raft::EntryId,
+    pub(super) drawing: Drawing,
+    pub(super) statistics: Statistics,
+    /// At a worker: the deleted values whose parts the group is to free.
+    pub(super) discarded: Option<Vec<u64>>,
+    pub(super) group: OfGroup,
+}
+
+/// The state that belongs to no partition. It stays on the group's shard, and a worker's is empty.
+#[derive(Debug, Default)]
+pub(super) struct OfGroup {
     pub(super) function_counts: FunctionCounts,
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
@@ -47,15 +65,8 @@ pub struct Kv {
     pub(super) arriving_watches: RefCell<Option<(redis::cross_group::TransactionId, Vec<u8>, i64)>>,
     /// The cleanup of the parts of deleted values, if any may be left.
     pub(super) sweep: Option<Sweep>,
-    pub(super) eviction: Eviction,
-    pub(super) tuning: Tuning,
-    /// The limits of the running command. Every entry point of the machine sets them.
-    pub(super) limits: Cell<Limits>,
-    pub(super) notices: Vec<Notice>,
     /// How many of them the guests of the group have been given.
     pub(super) relayed: usize,
-    /// [`Pass::writer`](node::app::Pass::writer) of the last entry.
-    pub(super) writer: Option<node::app::Writer>,
     pub(super) decider: RefCell<Decider>,
     pub(super) locking: RefCell<Locking>,
     /// What it has still to send of the slots that it gives away.
@@ -66,8 +77,23 @@ pub struct Kv {
     pub(super) spared: Option<redis::cross_group::Spared>,
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
-    /// The running entry.
-    pub(super) entry: raft::EntryId,
+    pub(super) round: RefCell<Round>,
+    /// Its node could apply bundles on several shards.
+    pub(super) expects_rounds: bool,
+    /// When it has last applied a bundle of clients, by its node's clock.
+    pub(super) bundled_at_ms: Option<u64>,
+}
+
+/// Sums since the start.
+#[derive(Debug, Default)]
+pub(super) struct Statistics {
+    /// Keys that were removed as they had expired.
+    pub(super) expired_total: u64,
+    /// Fields of hashes that were removed as they had expired.
+    pub(super) expired_fields: u64,
+    /// Queries that found their key, and queries that did not.
+    pub(super) hits: Cell<u64>,
+    pub(super) misses: Cell<u64>,
 }
 
 impl Kv {
@@ -79,36 +105,31 @@ impl Kv {
     /// An empty key space for a group that owns `slots`. About `saved_bytes_max` of the flushed keys are held in
     /// memory; the rest are read from the snapshot's files.
     pub fn with_memory(slots: Range<u16>, saved_bytes_max: u64) -> Self {
+        let store = Store::partitioned(saved_bytes_max, super::partitions::partitioning())
+            .keeping_apart(super::parts::OF_VALUES);
+        let mut kv = Kv::of_store(store, Counts::new(slots));
+        kv.group.saved_bytes_max = saved_bytes_max;
+        kv
+    }
+
+    pub(super) fn of_store(store: Store, counts: Counts) -> Self {
         Self {
-            store: Store::partitioned(saved_bytes_max, super::partitions::partitioning())
-                .keeping_apart(super::parts::OF_VALUES),
-            saved_bytes_max,
+            store,
+            drawing: Drawing::default(),
+            statistics: Statistics::default(),
+            discarded: None,
+            group: OfGroup::default(),
             last_key: RefCell::default(),
-            counts: Counts::new(slots),
+            counts,
             counting: Counting::default(),
             databases: Databases::default(),
             random: Cell::new(0),
-            expired_total: 0,
-            expired_fields: 0,
             last_found: Cell::new(None),
-            hits: Cell::new(0),
-            misses: Cell::new(0),
-            function_counts: FunctionCounts::default(),
-            freeing: None,
-            watches: RefCell::default(),
-            arriving_watches: RefCell::default(),
-            sweep: None,
             eviction: Eviction::default(),
             tuning: Tuning::default(),
             limits: Cell::new(Limits::RELEASED),
             notices: Vec::new(),
-            relayed: 0,
             writer: None,
-            decider: RefCell::default(),
-            locking: RefCell::default(),
-            export: RefCell::default(),
-            spared: None,
-            has_only_spared: false,
             entry: raft::EntryId::default(),
         }
     }
@@ -142,11 +163,14 @@ impl Kv {
 
     /// Applies an entry outside of a node, and returns its notices. `None`: this version does not know it.
     pub(crate) fn replay(&mut self, index: raft::Index, entry: &[u8]) -> Option<Vec<Notice>> {
-        self.entry.index = index;
+        (self.entry.index, self.drawing) = (index, Drawing::default());
         self.store.release_blocks();
         let is_known = match Command::decode(entry) {
             Ok(command) => self.run(&command, &mut Vec::new()),
-            Err(_) => self.run_step(&redis::cross_group::Step::decode(entry)?, &mut Vec::new()),
+            Err(_) => match Bundle::logged(entry) {
+                Some(bundle) => self.replay_bundle((entry, bundle)),
+                None => self.run_step(&redis::cross_group::Step::decode(entry)?, &mut Vec::new()),
+            },
         };
         is_known.then(|| std::mem::take(&mut self.notices))
     }
@@ -225,7 +249,7 @@ impl Kv {
     /// Counts the last key that a query has looked up.
     pub(super) fn count_lookup(&self) {
         if let Some(is_found) = self.last_found.get().filter(|_| !self.store.drops_result()) {
-            let count = if is_found { &self.hits } else { &self.misses };
+            let count = if is_found { &self.statistics.hits } else { &self.statistics.misses };
             count.set(count.get() + 1);
         }
     }
@@ -236,7 +260,7 @@ impl Kv {
         self.counts.clear(None);
         self.counting = Counting::default();
         self.databases.clear();
-        self.freeing = None;
+        self.group.freeing = None;
         self.eviction.forget_all(&self.tuning);
     }
 }

@@ -452,7 +452,7 @@ fn a_read_that_waits_for_blocks_counts_once() {
     shelf.look_ahead(|| exists(&keys[..1]));
     assert!(shelf.look(|| exists(&keys)).is_err(), "the first key is found before the second is missed");
     assert_eq!(shelf.ready(|| exists(&keys)).unwrap(), b":2\r\n");
-    assert_eq!((kv.hits.get(), kv.misses.get()), (2, 0));
+    assert_eq!((kv.statistics.hits.get(), kv.statistics.misses.get()), (2, 0));
 }
 
 #[test]

@@ -4,11 +4,14 @@
 //! 32-bit hash and key: see [`Position`].
 
 mod app;
+mod bundles;
 mod counting;
 mod counts;
 mod databases;
+mod drawing;
 pub mod entry;
 mod eviction;
+mod expiring_pieces;
 mod expiry;
 mod function_counts;
 mod keys;
@@ -17,12 +20,14 @@ mod lending;
 mod locks;
 mod machine;
 pub(crate) mod moving;
-mod partitions;
+pub(crate) mod partitions;
 mod parts;
 mod pruning;
 mod released;
 pub(crate) mod removals;
+pub(crate) mod round;
 pub mod saved;
+mod share;
 mod stages;
 #[cfg(test)]
 pub(crate) mod tests;

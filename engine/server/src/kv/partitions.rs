@@ -11,6 +11,14 @@ const FROM_ITEMS: usize = 4096;
 /// Tests have few keys.
 const FROM_ITEMS_IN_TESTS: usize = 24;
 
+/// The number of slots in a partition.
+pub(super) const SLOTS: usize = redis::SLOT_COUNT as usize / snapshot::PARTITIONS;
+
+#[inline]
+pub(crate) fn partition_of(slot: u16) -> usize {
+    usize::from(slot) / SLOTS % snapshot::PARTITIONS
+}
+
 pub(super) fn partitioning() -> Partitioning {
     Partitioning {
         place,

@@ -51,8 +51,10 @@ fn part_key(id: u64, number: u64) -> PartKey {
     PartKey::from_buf_and_len(key, usize::from(17 - zeros))
 }
 
-fn owner_key(map_key: &[u8]) -> Vec<u8> {
-    [&[OWNERS], map_key].concat()
+fn owner_key(map_key: &[u8]) -> super::entry::MapKey {
+    let mut key = SmallVec::from_slice(&[OWNERS]);
+    key.extend_from_slice(map_key);
+    key
 }
 
 /// Whether a key of the store is one of those in this module's table.
@@ -156,7 +158,7 @@ impl Kv {
 
     pub(super) fn write_part(&mut self, id: u64, number: u64, part: Option<&[u8]>) {
         pulse::work(LOOKUP_UNITS + units_of(part.map_or(0, <[u8]>::len)));
-        self.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
+        self.group.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
         match part {
             Some(part) => self.store.put(&part_key(id, number), (PART_HEAD, part), |_| ()),
             None => self.store.delete(&part_key(id, number)),
@@ -165,7 +167,7 @@ impl Kv {
 
     pub(super) fn change_part(&mut self, id: u64, number: u64, range: Range<usize>, with: &[u8]) {
         pulse::work(LOOKUP_UNITS + units_of(with.len()));
-        self.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
+        self.group.export.get_mut().iter_mut().for_each(|export| export.note_part(id, number));
         let range = PART_HEAD.len() + range.start..PART_HEAD.len() + range.end;
         let changed = self.store.change(&part_key(id, number), |mut part| part.splice(range, with));
         assert!(matches!(changed, Ok(Some(()))), "the command has just read the part");
@@ -219,9 +221,12 @@ impl Kv {
     }
 
     pub(super) fn discard_later(&mut self, id: u64) {
+        if let Some(discarded) = &mut self.discarded {
+            return discarded.push(id);
+        }
         self.write_part(DELETED_VALUES, id, Some(&0_u64.to_le_bytes()));
-        self.sweep =
-            Some(self.sweep.filter(|sweep| sweep.id < id).unwrap_or(Sweep { id, ..Sweep::default() }));
+        self.group.sweep =
+            Some(self.group.sweep.filter(|sweep| sweep.id < id).unwrap_or(Sweep { id, ..Sweep::default() }));
     }
 
     /// One slice of background work on the parts of deleted values.
@@ -236,7 +241,7 @@ impl Kv {
             ))
         };
         let looked = if waits { Ok(look()) } else { self.store.resident_only(look) };
-        self.sweep = match looked {
+        self.group.sweep = match looked {
             Ok(None) => None,
             Ok(Some((id, numbers))) | Err(Some((id, numbers))) if !numbers.is_empty() => {
                 numbers.iter().for_each(|number| self.write_part(id, *number, None));

@@ -72,7 +72,7 @@ impl Kv {
                 );
             }
             (StageAction::Open, _) => {
-                let id = self.draw();
+                let id = self.draw_id();
                 self.databases.stages.0.insert(id, (LargeString::default(), lapses_ms));
                 reply::integer(out, id.cast_signed());
             }

@@ -1,16 +1,21 @@
 //! The last use or the frequency of use of a replica's keys. It is recorded only under a policy that needs it, and is
 //! not replicated. A leader that hands over passes on the records of its hottest keys.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use foldhash::HashMap;
 use redis::Usage;
 use redis::notice::Tuning;
 use redis::pack::{Pack, put_number, put_numbers};
 use redis::settings::Order;
+use snapshot::PARTITIONS;
 
 use super::hash::Position;
+use super::partitions::partition_of;
 
-/// The number of tables. Each is small, so that its growth does not stall the shard.
-const TABLES: u64 = 256;
+/// The number of tables in a partition, and in a handover. Each is small, so that its growth does not stall the shard.
+const TABLES: usize = 256;
 /// The unit of a last use: 32 bits last for more than a year.
 const TICK_MS: u64 = 10;
 /// The counter of a new key. It is above zero, so that new keys are not evicted first.
@@ -19,10 +24,14 @@ const FIRST_COUNT: u8 = 5;
 const HANDED_MAX: usize = 512;
 const SEARCHED_MAX: usize = 2 << 20;
 
+/// By the hash of a key: the tick of its last use, or that use's minute followed by an 8-bit counter. It is empty before its first record.
+type Tables = Vec<HashMap<u32, u32>>;
+
 #[derive(Debug)]
 pub(super) struct Usages {
-    /// By the hash of a key: the tick of its last use, or that use's minute followed by an 8-bit counter.
-    tables: Vec<HashMap<u32, u32>>,
+    partitions: Vec<Tables>,
+    /// The records of the last handover, which name no partitions.
+    inherited: Arc<Tables>,
     pub(super) order: Order,
     /// The time of the first record. That of a former leader may wrap around.
     began_ms: u64,
@@ -38,7 +47,7 @@ fn low(number: u64) -> u32 {
 /// The table of a key, and its hash there.
 fn place(position: Position) -> (usize, u32) {
     let bits = position.cursor();
-    (low((bits ^ bits >> 32 ^ bits >> 46) % TABLES) as usize, low(bits))
+    (low((bits ^ bits >> 32 ^ bits >> 46) % TABLES as u64) as usize, low(bits))
 }
 
 fn minute(tuning: &Tuning) -> u32 {
@@ -54,30 +63,74 @@ fn count(noted: u32, tuning: &Tuning) -> u8 {
 
 impl Usages {
     pub(super) fn new(order: Order, now_ms: u64) -> Usages {
-        let tables = (0..TABLES).map(|_| HashMap::default()).collect();
-        Usages { tables, order, began_ms: now_ms, last: None, random: fastrand::Rng::with_seed(now_ms) }
+        Usages {
+            partitions: vec![Vec::new(); PARTITIONS],
+            inherited: Arc::default(),
+            order,
+            began_ms: now_ms,
+            last: None,
+            random: fastrand::Rng::with_seed(now_ms),
+        }
+    }
+
+    /// Takes the records of some partitions out, for a worker.
+    pub(super) fn lend(&mut self, partitions: &Range<usize>) -> Usages {
+        let mut lent = Usages {
+            inherited: Arc::clone(&self.inherited),
+            random: self.random.fork(),
+            ..Usages::new(self.order, self.began_ms)
+        };
+        self.swap(&mut lent, partitions);
+        lent
+    }
+
+    pub(super) fn swap(&mut self, other: &mut Usages, partitions: &Range<usize>) {
+        self.partitions[partitions.clone()].swap_with_slice(&mut other.partitions[partitions.clone()]);
+    }
+
+    fn insert(&mut self, position: Position, noted: u32) {
+        let ((table, hash), tables) = (place(position), &mut self.partitions[partition_of(position.slot())]);
+        tables.resize_with(TABLES, HashMap::default);
+        tables[table].insert(hash, noted);
+    }
+
+    /// The hotter of a key's own and inherited records.
+    fn get(&self, position: Position, tuning: &Tuning) -> Option<u32> {
+        let (table, hash) = place(position);
+        match [&self.partitions[partition_of(position.slot())], &*self.inherited]
+            .map(|tables| tables.get(table)?.get(&hash).copied())
+        {
+            [Some(own), Some(other)] => {
+                Some(std::cmp::min_by_key(own, other, |noted| self.coldness(*noted, tuning)))
+            }
+            [own, other] => own.or(other),
+        }
     }
 
     pub(super) fn touch(&mut self, position: Position, tuning: &Tuning) {
         if self.last.replace(position) == Some(position) {
             return;
         }
-        let (table, hash) = place(position);
         if self.order == Order::Recency {
-            self.tables[table].insert(hash, low(tuning.now_ms / TICK_MS));
-            return;
+            return self.insert(position, low(tuning.now_ms / TICK_MS));
         }
-        let raise = |noted: &mut u32| {
-            let count = count(*noted, tuning);
+        let raised = self.get(position, tuning).map_or(FIRST_COUNT, |noted| {
+            let count = count(noted, tuning);
             let odds = u64::from(count.saturating_sub(FIRST_COUNT)) * tuning.settings.log_factor;
-            *noted = minute(tuning) | u32::from(count.saturating_add((self.random.u64(..=odds) == 0).into()));
-        };
-        self.tables[table].entry(hash).and_modify(raise).or_insert(minute(tuning) | u32::from(FIRST_COUNT));
+            count.saturating_add((self.random.u64(..=odds) == 0).into())
+        });
+        self.insert(position, minute(tuning) | u32::from(raised));
     }
 
     pub(super) fn forget(&mut self, position: Position) {
         let (table, hash) = place(position);
-        self.tables[table].remove(&hash);
+        for tables in
+            [Some(&mut self.partitions[partition_of(position.slot())]), Arc::get_mut(&mut self.inherited)]
+                .into_iter()
+                .flatten()
+        {
+            tables.get_mut(table).and_then(|table| table.remove(&hash));
+        }
         self.last = None;
     }
 
@@ -88,8 +141,7 @@ impl Usages {
             (Order::Frequency, Usage::Frequency(count)) => (!count).into(),
             _ => return,
         };
-        let ((table, hash), noted) = (place(position), self.noted(coldness, tuning));
-        self.tables[table].insert(hash, noted);
+        self.insert(position, self.noted(coldness, tuning));
     }
 
     /// A record without this node's clock: the ticks since the last use, or the counter's distance from its maximum.
@@ -119,9 +171,15 @@ impl Usages {
             &mut out,
             [(self.order == Order::Recency).into(), tuning.now_ms.wrapping_sub(self.began_ms)],
         );
-        for table in &self.tables {
-            let mut records =
-                Vec::from_iter(table.iter().map(|(hash, noted)| (self.coldness(*noted, tuning), *hash)));
+        for table in 0..TABLES {
+            let all = self
+                .partitions
+                .iter()
+                .chain([&*self.inherited])
+                .filter_map(|tables| tables.get(table))
+                .flatten();
+            let mut records = Vec::from_iter(all.map(|(hash, noted)| (self.coldness(*noted, tuning), *hash)));
+            searched += records.len();
             if records.len() > handed_max {
                 records.select_nth_unstable(handed_max);
                 records.truncate(handed_max);
@@ -131,7 +189,7 @@ impl Usages {
             records
                 .into_iter()
                 .for_each(|(coldness, hash)| put_numbers(&mut out, [hash.into(), coldness.into()]));
-            searched += table.len();
+
             if searched > searched_max {
                 break;
             }
@@ -139,32 +197,31 @@ impl Usages {
         out
     }
 
-    /// Adds the [hottest](Usages::hottest) records of another replica. Of two records the hotter one stays.
+    /// Takes the [hottest](Usages::hottest) records of another replica.
     pub(super) fn merge(&mut self, bytes: &[u8], tuning: &Tuning) -> Option<()> {
         let rest = &mut Pack(bytes);
         (rest.flag()? == (self.order == Order::Recency)).then_some(())?;
         let age_ms = tuning.now_ms.wrapping_sub(self.began_ms).max(rest.number()?);
         self.began_ms = tuning.now_ms.wrapping_sub(age_ms);
-        for table in 0..self.tables.len() {
+        let mut next_table = || {
+            let mut table = HashMap::default();
             for _ in 0..rest.number::<usize>()? {
-                let (hash, told) = (rest.number::<u32>()?, rest.number::<u32>()?);
-                let own =
-                    self.tables[table].get(&hash).map_or(u32::MAX, |noted| self.coldness(*noted, tuning));
-                let noted = self.noted(own.min(told), tuning);
-                self.tables[table].insert(hash, noted);
+                // The hotter of two records comes first.
+                table.entry(rest.number()?).or_insert(self.noted(rest.number()?, tuning));
             }
-        }
+            Some(table)
+        };
+        self.inherited = Arc::new((0..TABLES).map_while(|_| next_table()).collect());
         Some(())
     }
 
     pub(super) fn of(&self, position: Position, tuning: &Tuning) -> Usage {
-        let (table, hash) = place(position);
-        match (self.order, self.tables[table].get(&hash)) {
-            (Order::Recency, Some(tick)) => Usage::Idle(u64::from(self.coldness(*tick, tuning)) * TICK_MS),
+        match (self.order, self.get(position, tuning)) {
+            (Order::Recency, Some(tick)) => Usage::Idle(u64::from(self.coldness(tick, tuning)) * TICK_MS),
             (Order::Recency, None) => {
                 Usage::Idle(tuning.now_ms.wrapping_sub(self.began_ms).saturating_add(TICK_MS))
             }
-            (_, noted) => Usage::Frequency(noted.map_or(0, |noted| count(*noted, tuning))),
+            (_, noted) => Usage::Frequency(noted.map_or(0, |noted| count(noted, tuning))),
         }
     }
 }
@@ -181,7 +238,7 @@ mod tests {
         (0..200_000).for_each(|number| old.touch(key(number), &at(if number < 100 { 8000 } else { 2000 })));
         new.touch(key(0), &at(10));
         new.merge(&old.hottest(redis::SLOT_COUNT.into(), &at(9000)), &at(30));
-        assert_eq!(new.tables.iter().map(HashMap::len).max(), Some(HANDED_MAX));
+        assert_eq!(new.inherited.iter().map(HashMap::len).max(), Some(HANDED_MAX));
         assert!((1..100).all(|number| new.of(key(number), &at(30)) == Usage::Idle(1000)));
         assert_eq!([0, 200_000].map(|number| new.of(key(number), &at(30))), [20, 8010].map(Usage::Idle));
     }

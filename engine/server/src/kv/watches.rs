@@ -52,6 +52,11 @@ impl Watches {
         self.by_key.is_empty()
     }
 
+    /// The watched keys of all databases.
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.by_key.keys().map(Vec::as_slice)
+    }
+
     /// Adds keys to the watch `previous`, or to a new one, which goes by `token` from then on. A repeated call changes nothing.
     ///
     /// # Errors

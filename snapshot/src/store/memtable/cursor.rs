@@ -62,7 +62,9 @@ impl Memtable {
         let of = |number: usize| {
             let items =
                 all.get(number).map(|partition| seek(partition, first, descending)).unwrap_or_default();
-            if !descending {
+            // Ends that differ only in their last bytes have few items between them.
+            let is_narrow = matches!((key_of(first), key_of(last)), (Some([from @ .., _]), Some([to @ .., _])) if from.len() > 4 && from == to);
+            if !descending && !is_narrow {
                 items.touch();
             }
             items
@@ -100,6 +102,15 @@ impl<'t> State<'t> {
                 State::merging(all, Included(&[&stretch[..at], &[stretch[at] + 1]].concat()), false)
             }
             _ => State::Alone(Range::default()),
+        }
+    }
+}
+
+impl Cursor<'_> {
+    /// Fetches the next items of an ascending walk into the processor's caches.
+    pub(in crate::store) fn touch(&self) {
+        if let State::Alone(items) | State::InStretch { items, .. } = &self.state {
+            items.touch();
         }
     }
 }

@@ -7,6 +7,7 @@
 //! The segments belong to one partition, or to 64 by the application's [`Partitioning`]. Partitions share no item.
 
 mod cursor;
+mod lent;
 mod partition;
 
 use std::hash::{BuildHasher, Hasher};
@@ -17,6 +18,7 @@ use foldhash::fast::SeedableRandomState;
 use smallvec::SmallVec;
 
 pub(super) use self::cursor::Cursor;
+pub(super) use self::lent::LentTable;
 use self::partition::{Partition, drain};
 use super::item::{Item, Parts};
 use super::segment::{ITEM_BYTES, LEN_MAX, Segment};
@@ -46,7 +48,7 @@ pub(super) fn bytes_of_saved(items: u64, saved_bytes: u64) -> u64 {
 }
 
 /// How many keys are [touched](Memtable::touch) at a time: with more, the first ones would be pushed out of the processor's caches again.
-const TOUCHED_MAX: usize = 16;
+pub(super) const TOUCHED_MAX: usize = 16;
 
 /// The number of recent lookups whose segments are remembered.
 const HINTS: usize = 32;
@@ -131,10 +133,20 @@ impl Memtable {
         self.partitions[number].segments[at].get(sought.spot.hash, sought.key)
     }
 
+    /// The same in a memtable that threads may share. It leaves no hint, for whose cache line they would contend.
+    #[inline]
+    pub(super) fn get_shared(&self, sought: &Sought<'_>) -> Option<&Item> {
+        let partition = self.partitions.get(self.partition_of(sought.key))?;
+        partition
+            .segments
+            .get(partition.segment(sought.spot.prefix, sought.key))?
+            .get(sought.spot.hash, sought.key)
+    }
+
     /// Has the items at these spots brought into the processor's caches, and leaves the spots that have none. One short
     /// loop after the other: a processor that waits for memory goes on, but only some hundred instructions far.
     #[expect(clippy::big_endian_bytes, reason = "a prefix compares as its key does")]
-    pub(super) fn touch(&self, spots: &mut Spots) {
+    pub(super) fn touch<const LEAVES_HINTS: bool>(&self, spots: &mut Spots) {
         if self.is_empty() {
             return;
         }
@@ -142,7 +154,9 @@ impl Memtable {
         let segment = |spot: &Spot| {
             let partition = &self.partitions[self.partition_of(&spot.prefix.to_be_bytes())];
             let at = partition.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
-            self.hint(*spot).store(u32::try_from(at).unwrap_or(0), Relaxed);
+            if LEAVES_HINTS {
+                self.hint(*spot).store(u32::try_from(at).unwrap_or(0), Relaxed);
+            }
             Some((partition.segments.get(at)?, spot.hash))
         };
         type Few<T> = SmallVec<[Option<T>; TOUCHED_MAX]>;
@@ -450,12 +464,12 @@ mod tests {
         let keys: Vec<[u8; 1]> = (0..100).map(|number| [number]).collect();
         let spots = || keys.iter().map(|key| Sought::new(&hashes, key).spot).collect::<Spots>();
         let mut all = spots();
-        table.touch(&mut all);
+        table.touch::<true>(&mut all);
         assert_eq!(all.len(), 100);
         keys.iter()
             .step_by(2)
             .for_each(|key| table.insert(Sought::new(&hashes, key).spot, Item::new(key, None)));
-        table.touch(&mut all);
+        table.touch::<true>(&mut all);
         let odd = spots().into_iter().skip(1).step_by(2).map(|spot| spot.hash);
         assert!(all.iter().map(|spot| spot.hash).eq(odd));
     }

@@ -63,9 +63,12 @@ impl Process {
         let failed = |error: std::io::Error| format!("{}: {error}", spec.program.display());
         let log = File::options().create(true).append(true).open(&spec.log).map_err(failed)?;
         let mut command = Command::new(&spec.program);
-        // The environment of a test sets the test, not the server.
+        // The environment of a test sets the test, not the server. Only its log and its rounds can be chosen for a whole run.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("RINGRAFT_") && name != LOG_VARIABLE {
+            if name.to_string_lossy().starts_with("RINGRAFT_")
+                && name != LOG_VARIABLE
+                && name != "RINGRAFT_ROUNDS"
+            {
                 command.env_remove(name);
             }
         }

@@ -17,3 +17,9 @@ pub use child::{Child, ChildError};
 pub use cluster::{Cluster, ClusterSpec};
 pub use directory::{Directory, is_memory};
 pub use ports::{PortPlan, Ports};
+
+/// The shards of each node, so that three nodes and a load client share the machine's cores.
+pub(crate) fn default_shards() -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    u16::try_from((cores / 4).clamp(1, snapshot::PARTITIONS)).expect("there are 64 partitions")
+}

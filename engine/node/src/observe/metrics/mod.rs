@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft::{GroupId, Role, Standing};
 
+use crate::base::serial::Serial;
 use crate::directory::Directory;
 use crate::metrics::{Names, Row, Section, Value};
 pub(crate) use text::{Format, Naming};
@@ -97,7 +98,32 @@ fn of_shards(directory: &Directory) -> Vec<Section> {
             row.value = row.value.join(other.value);
         }
     }
+    joined.push(of_serial(directory));
     joined
+}
+
+/// The commands that stayed on one core, by reason.
+fn of_serial(directory: &Directory) -> Section {
+    static NAMES: std::sync::LazyLock<Vec<Names>> = std::sync::LazyLock::new(|| {
+        Vec::from_iter(Serial::ALL.iter().map(|reason| Names {
+            plain: reason.metric(),
+            count: "",
+            total_us: "",
+            half_us: "",
+            most_us: "",
+            seconds: "",
+        }))
+    });
+    let row = |(reason, names): (&Serial, _)| Row {
+        names,
+        help: reason.sentence(),
+        value: Value::Counter(directory.shards.iter().map(|shard| shard.serial.get(*reason)).sum()),
+    };
+    Section {
+        title: "Commands on one core",
+        about: "Each of these counts the commands that their group's shard applied alone for one reason. Compare them with `round_commands_total`.",
+        rows: Serial::ALL.iter().zip(&*NAMES).map(row).collect(),
+    }
 }
 
 /// All metrics of a node, as names and numbers.

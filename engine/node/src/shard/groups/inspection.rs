@@ -24,7 +24,8 @@ impl Groups {
                 "a group has one live replica"
             );
             assert_eq!(self.live.contains(&number), is_live);
-            assert_eq!(replica.is_busy(), self.busy.contains(&number), "a paused task is resumed");
+            assert_eq!(replica.has_paused_task(), self.busy.contains(&number), "a paused task is resumed");
+            assert_eq!(replica.is_in_round(), self.in_rounds.contains(&number), "a round is joined");
             if !is_live {
                 assert!(!replica.has_waiting(), "a retired replica has no request");
                 continue;

@@ -138,6 +138,8 @@ pub(crate) struct Groups {
     leased: Vec<usize>,
     /// Replicas whose task has paused.
     busy: VecDeque<usize>,
+    /// The replicas that are in a round.
+    in_rounds: Vec<usize>,
     /// Replicas that were busy since the last heartbeat.
     worked: Vec<usize>,
     /// Leaders that a committed configuration has removed.
@@ -208,6 +210,7 @@ impl Groups {
             overdue: Vec::new(),
             leased: Vec::new(),
             busy: VecDeque::new(),
+            in_rounds: Vec::new(),
             worked: Vec::new(),
             resigning: Vec::new(),
             timers: Timers::default(),
@@ -571,10 +574,19 @@ impl Groups {
     /// Lists a replica whose task has just paused.
     #[inline]
     pub(super) fn note_busy(&mut self, number: usize) {
-        if self.replicas[number].is_busy() && !self.busy.contains(&number) {
+        if self.replicas[number].is_in_round() || !self.in_rounds.is_empty() {
+            self.in_rounds.retain(|other| *other != number);
+            self.in_rounds.extend(self.replicas[number].is_in_round().then_some(number));
+        }
+        if self.replicas[number].has_paused_task() && !self.busy.contains(&number) {
             runtime::mark!("task.paused");
             self.busy.push_back(number);
         }
+    }
+
+    #[inline]
+    pub(super) fn has_rounds(&self) -> bool {
+        !self.in_rounds.is_empty()
     }
 
     pub(super) fn is_any_busy(&self) -> bool {

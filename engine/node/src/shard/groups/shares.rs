@@ -60,15 +60,14 @@ impl Groups {
     /// Brings the node's sums up to date with a group, whose replica here has the keys `own`.
     #[inline]
     pub(super) fn follow_share(&mut self, turn: &Turn, group: GroupId, own: Dataset) {
-        self.set_share(turn, group, self.share_of(group, own));
+        let Group { router, share, .. } = &self.hosted[group];
+        if *share != own || router.guest().is_some() {
+            self.set_share(turn, group, self.share_of(group, own));
+        }
     }
 
-    #[inline]
     pub(super) fn set_share(&mut self, turn: &Turn, group: GroupId, now: Dataset) {
         let before = std::mem::replace(&mut self.hosted[group].share, now);
-        if before == now {
-            return;
-        }
         self.dataset.follow(&before, &now);
         let metrics = turn.metrics();
         for (sum, before, now) in [

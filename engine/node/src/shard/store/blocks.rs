@@ -80,10 +80,10 @@ impl Blocks {
         }
         self.rounds += 1;
         let (mut loads, round) = (cache.take_wanted(), self.rounds);
-        self.waiting.iter().for_each(|replica| groups[*replica].await_round(round));
+        self.waiting.iter().for_each(|replica| groups[*replica].await_load(round));
         if loads.is_empty() {
             ready = std::mem::take(&mut self.waiting);
-            ready.retain(|replica| groups[*replica].end_round(round));
+            ready.retain(|replica| groups[*replica].end_load(round));
             turn.has_more |= !ready.is_empty();
             if self.loading == 0 && !turn.is_stopping && turn.now >= self.scrub_from {
                 loads.extend(
@@ -110,7 +110,7 @@ impl Blocks {
         loaded: BlocksLoaded,
     ) -> Vec<usize> {
         self.loading -= 1;
-        loaded.waiting.iter().for_each(|replica| _ = groups[*replica].end_round(loaded.round));
+        loaded.waiting.iter().for_each(|replica| _ = groups[*replica].end_load(loaded.round));
         let is_lost =
             |error: &SnapshotError| error.is_unreadable() && !runtime::mutant!("blocks.unreadable_is_empty");
         let cache = &files.loader.cache;

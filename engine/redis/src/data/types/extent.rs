@@ -60,7 +60,7 @@ impl Extent {
     pub(crate) fn duplicate(keys: &mut dyn Keyspace, encoded: &[u8]) -> Vec<u8> {
         let mut rest = Pack(encoded);
         let Some(old) = Extent::decode(&mut rest).filter(|old| old.id != 0) else { return encoded.to_vec() };
-        let new = Extent { id: keys.draw(), ..old };
+        let new = Extent { id: keys.draw_id(), ..old };
         if let Some(alias) = keys.alias(old.id, new.id) {
             return Extent::renumbered(encoded, alias);
         }
@@ -92,7 +92,7 @@ impl Extent {
         part: &[u8],
     ) {
         if self.id == 0 {
-            self.id = keys.draw();
+            self.id = keys.draw_id();
         }
         let bytes = |len: usize| if len == 0 { 0 } else { len as u64 + PART_BYTES };
         self.bytes = self.bytes.saturating_add(bytes(part.len())).saturating_sub(bytes(old_len));

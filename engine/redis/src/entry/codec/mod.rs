@@ -53,6 +53,7 @@ pub(crate) mod op {
     pub const STAGE: u8 = 18;
     /// A [step](crate::cross_group::Step), which is no command.
     pub const STEP: u8 = 19;
+    // The engine's bundles begin with 20 and 81, and their pieces that remove expired keys with 21.
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;

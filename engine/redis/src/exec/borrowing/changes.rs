@@ -96,7 +96,8 @@ impl<'a> Change<'a> {
                     return keys.put_value(db, key, value.kind, value.bytes, expires);
                 }
                 let id = pieces.get(&(source - NEW)).filter(|_| source > NEW).copied();
-                let id = id.unwrap_or_else(|| keys.draw());
+                keys.aim_ids(db, key);
+                let id = id.unwrap_or_else(|| keys.draw_id());
                 let id =
                     if runtime::mutant!("borrowing.ids_not_renumbered") { value.extent().id } else { id };
                 put_parts(keys, id, parts);

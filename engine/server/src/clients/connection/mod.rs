@@ -186,6 +186,8 @@ pub(crate) struct Connection {
     pub(crate) affinity: self::relocation::Affinity,
     /// The replies before this number are of commands that were planned by an earlier table of groups.
     outdated_before: u64,
+    /// Its next commands wait for the replies before this number, since those are in a bundle or keep it from joining one.
+    bundled_before: u64,
     /// The reply behind its newest independent read, unless a read has been repeated since.
     independent_before: Option<u64>,
     /// Its broadcasts, by reply number. Each waits until all earlier commands are answered.
@@ -233,6 +235,7 @@ impl Connection {
             watches: Watches::default(),
             affinity: Default::default(),
             outdated_before: 0,
+            bundled_before: 0,
             independent_before: None,
             broadcasts: VecDeque::new(),
             carried: Carried::default(),
@@ -270,6 +273,15 @@ impl Connection {
         if self.written.0 != 0 {
             self.written.note_group(redis::cross_group::ACROSS);
         }
+    }
+
+    /// Has its next commands wait for all open ones.
+    pub(crate) fn await_replies(&mut self) {
+        self.bundled_before = self.replies.next();
+    }
+
+    fn awaits_replies(&self) -> bool {
+        self.replies.first() < self.bundled_before
     }
 
     /// Whether it has open commands that were planned by an earlier table of groups.
@@ -455,6 +467,7 @@ impl Connection {
             || self.suspended.is_some()
             || self.watches.holds_commands(&self.replies)
             || self.is_outdated()
+            || self.awaits_replies()
             || self.affinity.leaves_for.is_some()
             || self.unread_bytes() > UNREAD_PAUSE_BYTES
         {
@@ -542,7 +555,8 @@ impl Connection {
         // A suspended client is read, so that its leaving is noticed.
         let read = self.lingers()
             || self.sender.is_stalled()
-            || (self.has_room() || self.suspended.is_some() || self.is_paused) && waits_for_more;
+            || (self.has_room() || self.awaits_replies() || self.suspended.is_some() || self.is_paused)
+                && waits_for_more;
         if read != (self.reading == Reading::On)
             && (!self.is_closing() || self.lingers())
             && !self.has_ended()

@@ -6,6 +6,7 @@ use std::any::Any;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use node::base::serial::Serial;
 use node::directory::Directory;
 use raft::Time;
 use redis::Session;
@@ -185,6 +186,15 @@ impl Clients {
         }
         let serving = self.relocation.serving().unwrap_or(host.hosts_of_keys());
         self.connections.metrics().serving_shards.set(serving.len() as u64);
+    }
+
+    /// Why the connections stay at their hosts. `None`: they are spread.
+    pub(crate) fn why_unspread(&self) -> Option<Serial> {
+        (self.relocation.rule == Rule::Home).then(|| match self.directory.shard(self.shard).recent_load() {
+            None => Serial::FewConnections,
+            Some(core) if usize::from(core.busy) < super::spreading::BUSY_MIN => Serial::LightLoad,
+            Some(_) => Serial::NoCores,
+        })
     }
 
     /// Does this shard's part of what shard 0 has decided.

@@ -3,25 +3,17 @@
 //! Under a light load each connection is at the shard of its group, its *host*. When a host is busy, the connections are spread evenly
 //! over the hosts and some *helpers*: shards without groups whose cores have room. With enough helpers the hosts serve none.
 
-use node::directory::metering::SPREAD_CONNECTIONS_MIN;
+use node::directory::metering::{self, CONNECTIONS_MIN, HELPERS_FOR_HOST, SPREAD_CONNECTIONS_MIN};
 use runtime::CoreLoad;
 
 /// From this mean load of the serving shards, in thousandths, their number doubles. From the second it grows fourfold.
-const BUSY_MIN: usize = 700;
+pub(super) const BUSY_MIN: usize = 700;
 const SATURATED_MIN: usize = 900;
 /// Fewer shards serve if their load would stay below this.
 const LIGHT_MAX: usize = 500;
-/// A helper's core has this much room. Less is only the pauses of other programs, such as a client on the same machine.
-const FREE_CORE: usize = 850;
-/// Shards that are held to a small quota need only this multiple of what the busiest one uses.
-const ROOM_TIMES_USED: usize = 3;
 /// Shards take turns with other programs if they wait for this percentage of the time that they run, and add less than this share of a core.
 const WAITING_PERCENT_MIN: usize = 25;
 const GAIN_MIN: usize = 200;
-/// The hosts serve no connections beside this many helpers for each.
-const HELPERS_FOR_HOST: usize = 3;
-/// A shard serves at least this many busy connections.
-const CONNECTIONS_MIN: usize = 2;
 /// The reviews in a row after which fewer shards serve: with few busy connections or cores, with a light load, and with none. A pause between
 /// two runs of a benchmark thus changes nothing.
 const FEW_REVIEWS: u32 = 3;
@@ -105,7 +97,7 @@ fn load_of(loads: &[ShardLoad], shards: &[u16]) -> usize {
 /// The room that a helper of these shards needs.
 fn room_needed(loads: &[ShardLoad], shards: &[u16]) -> usize {
     let used = shards.iter().map(|shard| loads[usize::from(*shard)].core.used).max().unwrap_or(0);
-    (ROOM_TIMES_USED * usize::from(used)).min(FREE_CORE)
+    metering::room_needed(used)
 }
 
 impl Spreading {

@@ -22,6 +22,7 @@ impl Clients {
         let Ticket { socket, reply, mut purpose, .. } = to;
         match purpose {
             Purpose::Part(_) | Purpose::Whole(_) | Purpose::Speculative(_) => {}
+            Purpose::Bundle(_) => return self.on_bundle_answer(reply, outcome, &bytes),
             Purpose::Messages => return self.on_messages_sent(socket, reply),
             Purpose::Departure(group) => return self.blocking.on_departure(group),
             Purpose::Step { .. } | Purpose::Resume | Purpose::Dropped => return,

@@ -5,6 +5,8 @@ mod table;
 use std::collections::BTreeMap;
 
 use net::ranges::RangeVersion;
+use node::app::bundle::{Bundle, BundleAnswer};
+use node::base::serial::Serial;
 use raft::Term;
 use redis::cross_group::answers::NEVER;
 use redis::cross_group::{
@@ -61,7 +63,7 @@ impl Locks for Kv {
             holder.claim.add(&self.claim_of(record));
             locking.table.holders.insert(*id, holder);
         }
-        self.locking.replace(locking);
+        self.group.locking.replace(locking);
         self.range_version()
     }
 
@@ -70,12 +72,15 @@ impl Locks for Kv {
     }
 
     fn is_any_held(&self) -> bool {
-        !self.locking.borrow().table.holders.is_empty()
+        !self.group.locking.borrow().table.holders.is_empty()
     }
 
     fn admit(&self, request: &[u8], arrival: Arrival) -> Passage {
         if let Some(step) = Step::decode(request) {
             return self.admit_step(step, arrival);
+        }
+        if Bundle::decode(request).is_some() && !runtime::mutant!("bundle.passes_locks") {
+            return Passage::Answered(BundleAnswer::Returned(Serial::Locks).to_vec());
         }
         let Some(command) = Command::unwrapped(request) else { return Passage::Free };
         if matches!(command, Command::Time { .. } | Command::Evict { .. } | Command::Prune { .. }) {
@@ -94,7 +99,7 @@ impl Locks for Kv {
         }
         let age_ms = arrival.unix_ms.saturating_sub(arrival.ahead_ms + arrival.waited_ms);
         let claimant = Claimant::Plain { wounds: arrival.waited_ms >= WOUNDS_AFTER_MS };
-        let cleared = self.locking.borrow_mut().table.clear_way(
+        let cleared = self.group.locking.borrow_mut().table.clear_way(
             TransactionId { age_ms, nonce: u64::MAX },
             &claim,
             claimant,
@@ -104,7 +109,7 @@ impl Locks for Kv {
 
     fn note_led(&self, step: &[u8]) -> LedStep {
         let Some(Step { id, action, .. }) = Step::decode(step) else { return LedStep::default() };
-        let table = &mut self.locking.borrow_mut().table;
+        let table = &mut self.group.locking.borrow_mut().table;
         match action {
             StepAction::Inquire if runtime::mutant!("locks.inquire_keeps_grant") => {}
             StepAction::Release { .. } | StepAction::Inquire => table.release(id),
@@ -125,24 +130,24 @@ impl Locks for Kv {
     }
 
     fn take_wake(&self) -> bool {
-        std::mem::take(&mut self.locking.borrow_mut().table.wakes)
+        std::mem::take(&mut self.group.locking.borrow_mut().table.wakes)
     }
 
     fn forget_waiting(&self) {
-        self.locking.borrow_mut().table.waiting.clear();
+        self.group.locking.borrow_mut().table.waiting.clear();
     }
 
     fn obstacle(&self) -> Option<Obstacle> {
-        self.locking.borrow().obstacle
+        self.group.locking.borrow().obstacle
     }
 
     fn review(&self, leads: bool) -> LockCounts {
         if !leads {
-            self.locking.take();
+            self.group.locking.take();
             return LockCounts::default();
         }
         self.forget_waiting();
-        let Locking { table, ages, notices, .. } = &mut *self.locking.borrow_mut();
+        let Locking { table, ages, notices, .. } = &mut *self.group.locking.borrow_mut();
         let (counts, records, before) =
             (table.review(), &self.databases.ledger.records, std::mem::take(ages));
         let unheld = records.iter().filter(|(id, _)| !table.holders.contains_key(id));
@@ -163,7 +168,7 @@ impl Locks for Kv {
 
 impl Kv {
     fn admit_step(&self, Step { id, action, .. }: Step<'_>, arrival: Arrival) -> Passage {
-        let is_granted = |grant| self.locking.borrow_mut().table.granted(id, grant).is_some();
+        let is_granted = |grant| self.group.locking.borrow_mut().table.granted(id, grant).is_some();
         match action {
             StepAction::Prepare { .. } if runtime::mutant!("locks.prepare_without_grant") => Passage::Free,
             StepAction::Lock { grant: grant @ 1.., .. }
@@ -175,7 +180,7 @@ impl Kv {
                 Passage::Answered(NEVER.into())
             }
             StepAction::Lock { grant: 0, .. }
-                if arrival.waited_ms >= DOUBTED_AFTER_MS && self.locking.borrow().table.has_lapsed =>
+                if arrival.waited_ms >= DOUBTED_AFTER_MS && self.group.locking.borrow().table.has_lapsed =>
             {
                 Passage::Answered(NEVER.into())
             }
@@ -192,13 +197,13 @@ impl Kv {
         (grant, mut claim, needs): (u64, Claim, &[u8]),
         Arrival { unix_ms, ahead_ms, .. }: Arrival,
     ) -> Passage {
-        let mut rest = Pack(if self.watches.borrow().is_empty() { &[] } else { needs });
+        let mut rest = Pack(if self.group.watches.borrow().is_empty() { &[] } else { needs });
         while let Some(need) = Need::take(&mut rest) {
             if let Need::Watch { token } = need {
                 self.claim_watched(token, &mut claim);
             }
         }
-        let Locking { table, last_grant, .. } = &mut *self.locking.borrow_mut();
+        let Locking { table, last_grant, .. } = &mut *self.group.locking.borrow_mut();
         if grant == 0 {
             table.release(id); // a link may have repeated the step
             if table.holders.contains_key(&id) {
@@ -230,14 +235,14 @@ impl Kv {
 
     fn claim_watched(&self, token: u64, claim: &mut Claim) {
         let watched =
-            self.watches.borrow().get(token).filter(|_| !runtime::mutant!("locks.watched_not_locked"));
+            self.group.watches.borrow().get(token).filter(|_| !runtime::mutant!("locks.watched_not_locked"));
         claim.numbers.extend(watched.iter().flatten().map(|watched| lock_number(watched.db, &watched.key)));
     }
 
     /// The time of the oldest lock of a transaction that writes. One of the whole group holds all removals back, because a slot move
     /// takes expired keys along, and their new group tells of them.
     fn locked_since_ms(&self) -> Option<u64> {
-        let locking = self.locking.borrow();
+        let locking = self.group.locking.borrow();
         let writers = locking.table.holders.values().filter(|holder| !holder.claim.is_shared);
         writers
             .map(|holder| if holder.claim.is_whole { 0 } else { holder.since_ms })
@@ -247,7 +252,7 @@ impl Kv {
 
     /// The locked keys, once a lock has lasted. `None`: removals wait for the locks instead.
     fn spared_keys(&self) -> Option<Claim> {
-        let locking = self.locking.borrow();
+        let locking = self.group.locking.borrow();
         let writers = locking.table.holders.values().filter(|holder| !holder.claim.is_shared);
         let can_name = writers.clone().any(|holder| holder.reviews >= SPARED_AFTER_REVIEWS)
             && writers.clone().all(|holder| !holder.claim.is_whole)
@@ -267,13 +272,13 @@ impl Kv {
     pub(super) fn holds_removals_back(&self, due_ms: u64, unix_ms: u64) -> bool {
         self.locked_since_ms().is_some_and(|since_ms| since_ms < due_ms || since_ms + HELD_BACK_MS < unix_ms)
             && unix_ms < self.databases.now_ms + HELD_BACK_MS
-            && (self.has_only_spared || self.spared_keys().is_none())
+            && (self.group.has_only_spared || self.spared_keys().is_none())
     }
 
     /// An entry of the leader, in a form that removes no locked key.
     pub(super) fn bounded(&self, entry: Vec<u8>) -> Vec<u8> {
         let Some(bound_ms) = self.locked_since_ms() else { return entry };
-        let holders = &self.locking.borrow().table.holders;
+        let holders = &self.group.locking.borrow().table.holders;
         let is_free = |named: &&[u8]| {
             let numbers = named.split_first().map(|(db, key)| lock_number(*db, key)).into_iter().collect();
             let claim = Claim { numbers, ..Claim::default() };
@@ -301,7 +306,7 @@ impl Reach for Kv {
         if !is_scripted {
             return true;
         }
-        let Locking { table, obstacle, may_span, .. } = &mut *self.locking.borrow_mut();
+        let Locking { table, obstacle, may_span, .. } = &mut *self.group.locking.borrow_mut();
         let mut claim = Claim { is_whole: call.reaches_all(), ..Claim::default() };
         let (slots, mut is_foreign) = (self.slots(), claim.is_whole);
         call.for_each_key(|db, key| {

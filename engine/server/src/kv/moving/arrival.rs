@@ -204,7 +204,8 @@ impl Kv {
                 if value.extent().id == 0 {
                     self.put_value(db, key, kind, bytes, expires);
                 } else {
-                    let id = if is_new { self.draw() } else { id_of(self, key)? };
+                    self.aim_ids(db, key);
+                    let id = if is_new { self.draw_id() } else { id_of(self, key)? };
                     self.put_value(db, key, kind, &Extent::renumbered(bytes, id), expires);
                 }
             }
@@ -259,11 +260,12 @@ impl Kv {
             self.doubt_counts();
         }
         if let Some((_, watches, shift_ms)) = self
+            .group
             .arriving_watches
             .take()
             .filter(|(id, ..)| *id == arrival.id && !runtime::mutant!("moving.watches_left_behind"))
         {
-            self.watches.get_mut().adopt(&watches, shift_ms);
+            self.group.watches.get_mut().adopt(&watches, shift_ms);
         }
         self.databases.note_due(arrival.first_due);
         self.databases.first_field_ms = self.databases.first_field_ms.min(arrival.first_field_ms);

@@ -145,7 +145,7 @@ impl Export {
 impl Kv {
     /// Answers a round of an export.
     pub(super) fn export_round(&self, id: TransactionId, round: u64, bytes: usize, out: &mut Vec<u8>) {
-        let mut export = self.export.borrow_mut();
+        let mut export = self.group.export.borrow_mut();
         let is_due =
             |export: &&mut Export| export.id == id && matches!(round.checked_sub(export.round), Some(0 | 1));
         let Some(export) = export.as_deref_mut().filter(is_due) else { return out.extend_from_slice(NEVER) };

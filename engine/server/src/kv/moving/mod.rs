@@ -100,7 +100,7 @@ impl Kv {
     pub(super) fn memory_share(&self, founded_groups: u32) -> Option<u64> {
         let arrival = self.databases.moves.as_ref()?.arrival.as_ref();
         let slots = self.slots().len() + arrival.map_or(0, |arrival| arrival.counts.slots().len());
-        let of_node = self.saved_bytes_max.saturating_mul(founded_groups.into());
+        let of_node = self.group.saved_bytes_max.saturating_mul(founded_groups.into());
         Some((of_node / u64::from(SLOT_COUNT)).saturating_mul(slots as u64))
     }
 
@@ -113,13 +113,13 @@ impl Kv {
 
     /// Ends the part of one database in the step under way, or else all of it. True: hidden keys of that database are to be dropped.
     pub(super) fn void_move_of(&mut self, db: u8) -> bool {
-        self.export.get_mut().take_if(|_| self.tuning.level < steps::FINER_STEPS.needs);
-        self.export.get_mut().iter_mut().for_each(|export| export.note_flush(db));
+        self.group.export.get_mut().take_if(|_| self.tuning.level < steps::FINER_STEPS.needs);
+        self.group.export.get_mut().iter_mut().for_each(|export| export.note_flush(db));
         self.flush_arrival(db)
     }
 
     fn end_step(&mut self) {
-        *self.export.get_mut() = None;
+        *self.group.export.get_mut() = None;
         self.drop_arrival();
     }
 
@@ -135,7 +135,7 @@ impl Kv {
             }
             Move::Give { ref slots, with_code, .. } => {
                 self.begin_moves();
-                *self.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_code)));
+                *self.group.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_code)));
                 without(&self.slots(), slots).is_some()
             }
             Move::Take { ref slots, .. } => self.begin_arrival(id, slots, None),
@@ -157,10 +157,10 @@ impl Kv {
             Move::Look => self.holdings(time_ms).put(out),
             Move::LastRanks => {
                 out.extend_from_slice(YES);
-                out.extend(self.decider.borrow().ranking.ends().flat_map(Rank::encode));
+                out.extend(self.group.decider.borrow().ranking.ends().flat_map(Rank::encode));
             }
             Move::AwaitRanks(ends) => {
-                Rank::decode_all(ends).for_each(|end| self.decider.borrow_mut().ranking.follow(end));
+                Rank::decode_all(ends).for_each(|end| self.group.decider.borrow_mut().ranking.follow(end));
                 out.extend_from_slice(YES);
             }
             Move::Usages(bytes) => {
@@ -169,7 +169,7 @@ impl Kv {
             }
             Move::Export { round, bytes } => self.export_round(id, round, bytes, out),
             Move::Watch { shift_ms, watches } => {
-                self.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));
+                self.group.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));
                 out.extend_from_slice(YES);
             }
             Move::Give { .. } | Move::Take { .. } | Move::TakeByDatabase { .. } | Move::Fill { .. } => {
@@ -199,8 +199,8 @@ impl Kv {
             has_hidden_keys: moves
                 .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),
             arrived: arrival.map(|arrival| arrival.sums()).unwrap_or_default(),
-            watches: self.export.borrow().as_ref().map_or_else(Vec::new, |export| {
-                self.watches.borrow().in_slots(&export.slots, WATCH_BYTES_MAX)
+            watches: self.group.export.borrow().as_ref().map_or_else(Vec::new, |export| {
+                self.group.watches.borrow().in_slots(&export.slots, WATCH_BYTES_MAX)
             }),
         }
     }
@@ -253,7 +253,7 @@ impl Kv {
     /// Keeps only `slots`. The waiters of the other keys try again at their new group.
     fn give_up(&mut self, slots: Range<u16>, handing: &Handing) {
         let has_gone = |key: &[u8]| handing.slots.contains(&key_slot(key));
-        *self.export.get_mut() = None;
+        *self.group.export.get_mut() = None;
         let keys_before = self.counts.len();
         self.counts.set_slots(slots, None);
         self.counts.take_off(&handing.sums.databases);
@@ -262,6 +262,6 @@ impl Kv {
         }
         self.leave_handed(handing, keys_before.saturating_sub(self.counts.len()));
         self.databases.queues.dismiss_for(has_gone);
-        self.watches.get_mut().forget(&handing.slots);
+        self.group.watches.get_mut().forget(&handing.slots);
     }
 }

@@ -170,7 +170,7 @@ fn keys_without_deadlines_go_at_once_and_their_parts_follow_though_their_databas
 #[test]
 fn the_memory_for_rows_follows_the_slots() {
     let (mut one, mut other) = (group(0..SLOT_COUNT), group(0..0));
-    [&mut one, &mut other].into_iter().for_each(|cluster| cluster.groups[0].saved_bytes_max = 1 << 20);
+    [&mut one, &mut other].into_iter().for_each(|cluster| cluster.groups[0].group.saved_bytes_max = 1 << 20);
     let share = |cluster: &FakeCluster| cluster.groups[0].memory_share(1);
     assert_eq!(share(&one), None);
     copy(&mut one.groups[0], &mut other.groups[0], 1);

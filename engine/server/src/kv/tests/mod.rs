@@ -1,6 +1,6 @@
 //! The commands on real machines: plans for both views of the cluster, and replies that differ from Redis's.
 
-mod differential;
+pub(crate) mod differential;
 mod fields;
 pub(crate) mod fixture;
 mod large;

@@ -36,6 +36,31 @@ impl<D: Disk> Applier<'_, D> {
         applied_bytes
     }
 
+    /// Joins the rounds that wait for nothing. Returns the bytes of their entries, if a round has ended.
+    pub(crate) fn join_rounds(&mut self) -> Option<u64> {
+        let mut applied_bytes = None;
+        while let Some(number) =
+            self.groups.in_rounds.iter().copied().find(|number| self.groups[*number].can_join())
+        {
+            let replica = &mut self.groups.replicas[number];
+            let before = replica.unflushed().bytes();
+            replica.join(self.turn);
+            if replica.needs_blocks() {
+                self.groups.outputs.push_back(Output::NeedsBlocks(number));
+            } else if !replica.is_busy() {
+                *applied_bytes.get_or_insert(0) += replica.measure_memtable() - before;
+                if !replica.holding().is_retired() {
+                    replica.note_progress(&mut self.groups.hosted[replica.group()].router, self.turn);
+                    self.follow_applying(number, false);
+                    self.offer_eviction(std::iter::once(number));
+                }
+                self.groups.mark_dirty(number);
+            }
+            self.groups.note_busy(number);
+        }
+        applied_bytes
+    }
+
     /// Runs a slice of a replica's task. If that ends it, returns the bytes of the entry that it applied.
     fn resume_task(&mut self, number: usize) -> Option<u64> {
         if !self.groups.worked.contains(&number) {

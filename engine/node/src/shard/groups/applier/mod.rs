@@ -23,6 +23,9 @@ use crate::shard::log::ShardLog;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
 
+/// The most rounds that a replica applies in series within one turn.
+const ROUNDS_PER_TURN_MAX: u32 = 8;
+
 /// Runs the applications of a shard's replicas. It borrows all that applying may reach.
 pub(crate) struct Applier<'t, D: Disk> {
     pub(crate) turn: &'t mut Turn,
@@ -91,25 +94,39 @@ impl<D: Disk> Applier<'_, D> {
         self.turn
             .health()
             .does(began.map_or(Doing::Reading(replica.group()), |_| Doing::Applying(replica.group(), next)));
-        match replica.apply(
-            router,
-            self.log,
-            self.turn.directory.level(),
-            only_reads,
-            &mut self.turn.answers,
-            &mut self.groups.slices,
-        ) {
+        let mut rounds = 0;
+        let applying = loop {
+            let applying = replica.apply(
+                router,
+                self.log,
+                self.turn.directory.level(),
+                only_reads,
+                &mut self.turn.answers,
+                &mut self.groups.slices,
+            );
+            if applying != Applying::NeedsRound {
+                break applying;
+            }
+            replica.begin_round(self.turn, self.log, (number, router), only_reads);
+            rounds += 1;
+            match () {
+                () if replica.needs_blocks() => break Applying::NeedsBlocks,
+                () if replica.is_busy() || replica.has_stopped() => break Applying::Done,
+                // No entry may follow an answer that can be taken back.
+                () if rounds == ROUNDS_PER_TURN_MAX || replica.has_tentative_reads() => break Applying::More,
+                () => {}
+            }
+        };
+        match applying {
             Applying::Done => {}
-            Applying::More => self.turn.has_more = true,
+            Applying::More | Applying::NeedsRound => self.turn.has_more = true,
             Applying::NeedsBlocks => self.groups.outputs.push_back(Output::NeedsBlocks(number)),
             Applying::NotCached(first) => {
                 self.log.load_to_apply(number, replica.group(), first, replica.raft().committed());
             }
         }
-        // A leader that turns this node's requests away serves only others.
-        let is_served = |leader| !router.is_turned_away_by(leader);
-        if replica.raft().applied_index() >= next && replica.raft().leader().is_some_and(is_served) {
-            router.note_progress(self.turn);
+        if replica.raft().applied_index() >= next {
+            replica.note_progress(router, self.turn);
         }
         let bytes = began.map_or(0, |began| {
             if self.turn.directory.has_remote_listeners.load(Ordering::Relaxed) {

@@ -4,13 +4,16 @@ use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
+use crate::app::bundle::BundleAnswer;
+use crate::base::serial::Serial;
 use crate::request::{Kind, Offer, Outcome, encoded};
 use crate::shard::groups::Output;
 use crate::shard::groups::leader::Leader;
+use crate::shard::groups::replica::forking::is_bundle;
 use crate::shard::groups::replica::leading::Led;
 use crate::shard::groups::router::Cause;
 
-/// A leader takes no write while this many committed entries wait for its own store. Followers answer their clients from their own
+/// A leader takes no write while this many committed commands wait for its own store. Followers answer their clients from their own
 /// replicas, so nothing else slows those clients.
 pub(in crate::shard::groups) const UNAPPLIED_MAX: u64 = 65_536;
 /// While writers are slowed, a leader takes about this many bytes of them at a time, or less with small memtables.
@@ -31,9 +34,7 @@ impl<D: Disk> Intake<'_, D> {
             return 0;
         }
         if self.groups[number].is_busy() {
-            let (replica, now) = (&mut self.groups[number], self.turn.now);
-            let unix_ms = replica.unix_ms(self.peers, now);
-            return replica.lead_passing((now, unix_ms), self.log, requests);
+            return self.lead_busy(number, requests);
         }
         if !(self.keep_time(number) && self.groups[number].knows_locks())
             && requests.iter().any(|(head, _)| head.kind != Kind::Control)
@@ -44,6 +45,20 @@ impl<D: Disk> Intake<'_, D> {
         match self.groups[number].expects_cold_writes() {
             false => self.lead_loaded(number, requests),
             true => self.lead_cold(number, requests),
+        }
+    }
+
+    /// Leads the first requests of a busy replica, as far as they need no machine or can share it.
+    #[inline(never)]
+    fn lead_busy(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let (replica, now) = (&mut self.groups[number], self.turn.now);
+        let unix_ms = replica.unix_ms(self.peers, now);
+        let takes_bundles = unix_ms.is_some_and(|ms| replica.clock().runs_steadily(now, ms))
+            && !replica.is_out_of_room(self.log);
+        match replica.count_bundles(requests) {
+            0 => replica.lead_passing((now, unix_ms), self.log, requests),
+            count if takes_bundles && self.append(number, &requests[..count], None) => count,
+            _ => 0,
         }
     }
 
@@ -82,9 +97,33 @@ impl<D: Disk> Intake<'_, D> {
         led
     }
 
-    /// Leads the requests before the first write that must wait for its blocks.
+    /// Leads requests while writes miss blocks. Logged bundles are returned, since a miss would hold up all their commands.
     #[cold]
     fn lead_cold(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let (has_bundles, mut taken) = (self.groups[number].machine().has_bundles(), 0);
+        let is_returned =
+            |request: &Offer<'_>| has_bundles && request.0.kind == Kind::Write && is_bundle(*request);
+        for alike in requests.chunk_by(|one, next| !is_returned(one) && !is_returned(next)) {
+            if is_returned(&alike[0]) {
+                self.turn.answers.push_bytes(
+                    alike[0].0.reply_to,
+                    Outcome::Done,
+                    BundleAnswer::Returned(Serial::ColdData).to_vec().into(),
+                );
+                taken += 1;
+                continue;
+            }
+            let led = self.lead_probed(number, alike);
+            taken += led;
+            if led < alike.len() || self.groups[number].is_busy() {
+                break;
+            }
+        }
+        taken
+    }
+
+    /// Leads the requests before the first write that must wait for its blocks.
+    fn lead_probed(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let replica = &mut self.groups.replicas[number];
         let was_holding = replica.holds_cold_writes();
         let count = replica.count_loaded(requests, self.turn.directory.level(), self.turn.answers.lookups());
@@ -167,8 +206,9 @@ impl<D: Disk> Intake<'_, D> {
             led.iter().any(|(head, body)| replica.needs_time(head, *body))
                 || replica.time_command(self.peers.own_clock_ms(), of_keys).is_some()
         };
-        let lags =
-            replica.raft().committed().0.saturating_sub(replica.raft().applied_index().0) >= UNAPPLIED_MAX;
+        let lags = replica
+            .commands_in(replica.raft().committed().0.saturating_sub(replica.raft().applied_index().0))
+            >= UNAPPLIED_MAX;
         if !has_room || is_early || lags && has_writes() {
             return self.no_room(number);
         }

@@ -67,6 +67,10 @@ impl<D: Disk> Intake<'_, D> {
     }
 
     fn propose_time(&mut self, number: usize) {
+        // Under load a round always leaves held requests, and no bundle brings a time entry.
+        if self.groups[number].commands_in(1) > 1 && !self.groups[number].holding().is_retired() {
+            self.retry_held(self.groups[number].group());
+        }
         let is_known = self.keep_time(number);
         let replica = &self.groups.replicas[number];
         let is_idle = replica.raft().is_leader() && !self.groups.hosted[replica.group()].router.has_held();

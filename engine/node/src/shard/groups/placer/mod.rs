@@ -33,15 +33,24 @@ pub(crate) struct Placer<'t> {
 impl Placer<'_> {
     /// Checks whether that backlog is still large.
     pub(crate) fn review_backlog(&mut self) {
-        if !self.groups.backlog.is_large() {
-            return;
+        let was_large = self.groups.backlog.is_large();
+        self.groups.backlog.review(
+            |number| {
+                let replica = &self.groups.replicas[number];
+                let last = replica.raft().last();
+                (if replica.has_stopped() { last } else { replica.raft().applied_index() }, last)
+            },
+            |number, entries| self.groups.replicas[number].commands_in(entries),
+        );
+        // Only applying shows that the entries are bundles.
+        if !was_large && self.groups.backlog.is_large() {
+            self.groups
+                .replicas
+                .iter_mut()
+                .filter(|replica| replica.is_replaying() && !replica.raft().is_leader())
+                .for_each(|replica| replica.raft_mut().let_others_lead());
         }
-        self.groups.backlog.review(|number| {
-            let replica = &self.groups.replicas[number];
-            let last = replica.raft().last();
-            (if replica.has_stopped() { last } else { replica.raft().applied_index() }, last)
-        });
-        if !self.groups.backlog.is_large() {
+        if was_large && !self.groups.backlog.is_large() {
             tracing::info!(
                 "what was in the log at the start is applied: this node leads again where it should"
             );

@@ -10,15 +10,18 @@ use snapshot::Progress;
 
 use super::Replica;
 use super::reading::hand_over;
+use super::round::NextBundle;
 use super::skips::EntryFate;
 use super::states::{NextEntries, Readiness, TaskState};
 use super::task::{Ended, Proof};
+use crate::app::bundle::Bundle;
 use crate::app::{Ahead, PREFETCHED_MAX, Pass, Ran, Writer};
 use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Outcome, ReplyTo};
 use crate::shard::answers::Answers;
 use crate::shard::groups::router::Router;
+use crate::shard::turn::Turn;
 
 /// The most that a replica applies in one turn: about a millisecond of small commands.
 const APPLY_BYTES_PER_TURN_MAX: usize = 1 << 20;
@@ -44,6 +47,8 @@ pub(crate) enum Applying {
     NotCached(Index),
     /// The next entry or read needs a block that is not resident.
     NeedsBlocks,
+    /// The next entry or read is a bundle, which needs a [round](Replica::begin_round).
+    NeedsRound,
 }
 
 impl Replica {
@@ -109,9 +114,11 @@ impl Replica {
                 Cached::NotCached | Cached::Compacted => break Applying::NotCached(next),
             }
         };
-        let is_set_aside = self.needs_blocks() || self.has_stopped() || self.is_busy();
+        let needs_round = |own: &Replica| matches!(own.next_bundle, NextBundle::Entry | NextBundle::Read);
+        let is_set_aside = needs_round(self) || self.needs_blocks() || self.has_stopped() || self.is_busy();
         let all = is_set_aside || self.serve_reads(Proof::Confirmed, answers);
         match stop {
+            _ if needs_round(self) => Applying::NeedsRound,
             _ if self.has_stopped() || self.skips.is_waiting() => Applying::Done,
             _ if self.needs_blocks() => Applying::NeedsBlocks,
             _ if self.is_busy() => Applying::Done,
@@ -243,6 +250,9 @@ impl Replica {
         let (start, pass) =
             (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)), writer });
         match self.machine.apply(id, command, pass, out) {
+            Ran::NeedsTask if Bundle::logged(command).is_some() && self.machine.has_bundles() => {
+                self.next_bundle = NextBundle::Entry
+            }
             Ran::NeedsTask => {
                 let start = command.as_ptr().addr() - bytes.as_ptr().addr();
                 self.apply_in_task((id, writer), bytes.slice(start..start + command.len()), level, answers);
@@ -283,6 +293,7 @@ impl Replica {
             Ended::NeedsBlocks => self.readiness.await_blocks(),
             Ended::Answered { query, proof, answer } => self.end_query(query, proof, answer, answers),
             Ended::Decided(decision) => self.decisions.ready = Some(Box::new(decision)),
+            Ended::Joined(joined) => self.end_join(joined, answers),
             Ended::Probed => {}
         }
     }
@@ -317,14 +328,22 @@ impl Replica {
 
     /// The writer of a committed entry. Those whose entries it has replaced are refused.
     #[inline]
-    fn take_waiter(&mut self, id: EntryId, answers: &mut Answers) -> ReplyTo {
+    pub(super) fn take_waiter(&mut self, id: EntryId, answers: &mut Answers) -> ReplyTo {
         self.waiters.take(id, |lost| answers.retry_or_refuse(lost))
     }
 
     #[inline]
-    fn note_applied(&mut self, id: EntryId, command_bytes: usize) {
+    pub(super) fn note_applied(&mut self, id: EntryId, command_bytes: usize) {
         self.raft.applied(id.index);
         self.unflushed.applied += raft::entry_bytes(command_bytes) as u64;
+    }
+
+    /// Tells its router that it has applied entries. A leader that turns this node's requests away serves only others.
+    #[inline]
+    pub(crate) fn note_progress(&self, router: &mut Router, turn: &Turn) {
+        if self.raft.leader().is_some_and(|leader| !router.is_turned_away_by(leader)) {
+            router.note_progress(turn);
+        }
     }
 
     /// Counts the memtable among the unflushed bytes, and returns those. A short entry can make a large value.

@@ -41,7 +41,7 @@ impl Replica {
             return false;
         }
         // The entry of a paused task is in no feed.
-        let after = if self.is_busy() {
+        let after = if self.is_busy() && !self.is_in_round() {
             EntryId::new(self.raft.term(), self.raft.applied_index().next())
         } else {
             self.applied()
@@ -70,8 +70,7 @@ impl Replica {
 
     /// Keeps the events that no entry has caused, answers the polls that are due, and with `is_review` also those whose time is up.
     pub(crate) fn serve_guests(&mut self, now: Time, peers: &mut Peers, is_review: bool) {
-        let (Some(feed), false, applied) = (&mut self.feed, self.task.is_paused(), self.raft.applied_index())
-        else {
+        let (false, Some(feed), applied) = (self.is_busy(), &mut self.feed, self.raft.applied_index()) else {
             return;
         };
         feed.keep_events(applied, None, &mut self.machine);

@@ -176,7 +176,7 @@ impl Replica {
                     raft::encode_with_metadata(place, spec, (command_bytes, own), |out| {
                         body.encode(out);
                         if let Some(unix_ms) = unix_ms.filter(|_| body.may_need_time()) {
-                            machine.inspect(|machine| machine.stamp(out, unix_ms));
+                            machine.stamp(out, unix_ms);
                         }
                     });
                     if head.reply_to != ReplyTo::Nobody {
@@ -233,7 +233,7 @@ impl Replica {
             out.resize(start + body.encoded_bytes(), 0);
             body.encode(&mut out[start..]);
             if let Some(unix_ms) = unix_ms.filter(|_| head.kind == Kind::Read && body.may_need_time()) {
-                machine.stamp_query(&mut out[start..], unix_ms);
+                machine.stamp(&mut out[start..], unix_ms);
             }
         });
         Some(())

@@ -13,6 +13,7 @@ use snapshot::{
 };
 use snapshot::{Item, Store};
 
+use crate::app::bundle::Bundle;
 use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
 use crate::base::health::Doing;
 use crate::members::Members;
@@ -187,13 +188,18 @@ impl Machine {
         self.inspect(|machine| machine.query(query, in_task, reply))
     }
 
-    /// Writes the time into a query, also beside a long read.
+    /// Writes the time into a request, also beside a long read or a round.
     #[inline]
-    pub(crate) fn stamp_query(&self, query: &mut [u8], unix_ms: u64) {
-        match self.shared() {
-            Some(machine) => _ = caught(|| machine.stamp(query, unix_ms)),
-            None => _ = self.inspect(|machine| machine.stamp(query, unix_ms)),
+    pub(crate) fn stamp(&self, request: &mut [u8], unix_ms: u64) {
+        match self {
+            Machine::Lent(_, Some(machine)) => _ = caught(|| machine.stamp(request, unix_ms)),
+            Machine::Lent(_, None) => _ = Bundle::stamp(request, unix_ms),
+            _ => _ = self.inspect(|machine| machine.stamp(request, unix_ms)),
         }
+    }
+
+    pub(crate) fn has_bundles(&self) -> bool {
+        self.inspect(|machine| machine.has_bundles()) == Some(true)
     }
 
     /// Applies a command. After [`Ran::Unknown`] the group has stopped at it.

@@ -42,6 +42,9 @@ impl Replica {
     /// Updates its counts, and returns the memory of its state.
     pub(crate) fn measure(&mut self, turn: &Turn) -> u64 {
         if !self.is_busy() {
+            if self.machine.has_bundles() {
+                turn.directory.has_bundles.store(true, std::sync::atomic::Ordering::Relaxed);
+            }
             let mut counts = Counts::default();
             let bytes =
                 self.machine.inspect(|machine| (machine.status(Some(&mut counts)), machine.memory_bytes()).1);

@@ -8,12 +8,14 @@ pub(crate) mod decisions;
 mod deferred_reads;
 mod deposed;
 pub(crate) mod feed;
+pub(super) mod forking;
 mod group_clock;
 mod growth;
 mod guests;
 mod handing_over;
 #[cfg(feature = "simulation")]
 mod inspection;
+mod joining;
 pub(crate) mod leading;
 mod leases;
 mod lock_state;
@@ -26,6 +28,7 @@ mod probing;
 mod reading;
 mod reads;
 pub(crate) mod room;
+mod round;
 pub(crate) mod screening;
 mod sizes;
 mod skipping;
@@ -123,6 +126,10 @@ pub(crate) struct Replica {
 
     pulse: Pulse,
     task: TaskState,
+    round: Option<Box<round::Round>>,
+    next_bundle: round::NextBundle,
+    /// The mean commands of the entries in its last round, and the index of the last one.
+    last_bundle: (u64, Index),
     /// The answer of the last task. Its memory is reused.
     reply: Vec<u8>,
     /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
@@ -190,6 +197,10 @@ impl Replica {
             machine,
             pulse,
             task: TaskState::Idle,
+            round: None,
+            next_bundle: round::NextBundle::None,
+
+            last_bundle: (0, Index::ZERO),
             reply: Vec::new(),
             skips: Skips::default(),
             config,
@@ -471,8 +482,8 @@ impl Replica {
     #[inline]
     pub(crate) fn tune(&mut self, turn: &Turn, conditions: &Conditions<'_>) {
         let tells_changes = match &mut self.feed {
-            // A paused task keeps the facts with which it began.
-            Some(feed) if !self.task.is_paused() => {
+            // A paused task and a round keep the facts with which they began.
+            Some(feed) if !self.task.is_paused() && self.round.is_none() => {
                 let is_wanted =
                     conditions.tells_changes || turn.directory.has_remote_listeners.load(Ordering::Relaxed);
                 feed.tells_changes(turn.now, is_wanted, self.raft.applied_index())

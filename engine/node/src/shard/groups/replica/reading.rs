@@ -6,7 +6,9 @@ use snapshot::{Lookups, NotYet};
 use super::Replica;
 use super::reads::PROBED_MAX;
 use super::reads::Query;
+use super::round::NextBundle;
 use super::task::{Ended, Proof};
+use crate::app::bundle::Bundle;
 use crate::app::{Ahead, Matter, Ran};
 use crate::base::health::Doing;
 use crate::request::{Outcome, ReplyTo};
@@ -36,6 +38,9 @@ impl Replica {
             if self.serve_short(ready.take(), &mut long, proof, answers) {
                 break true;
             }
+            if long.as_ref().is_some_and(|query| self.awaits_round(query, proof)) {
+                return false;
+            }
             let is_long = long.is_some();
             match long.map(|query| self.start_query(query, proof, answers.lookups())) {
                 Some(Some(Ended::Answered { query, answer: Ok(answer), .. })) => {
@@ -57,6 +62,18 @@ impl Replica {
         is_done && !self.is_busy()
     }
 
+    /// Whether a long query is a bundle that is to be answered in a round.
+    fn awaits_round(&mut self, query: &[u8], proof: Proof) -> bool {
+        if Bundle::reading(query).is_some()
+            && !matches!(proof, Proof::Before(_))
+            && self.machine.has_bundles()
+        {
+            self.next_bundle =
+                if self.next_bundle == NextBundle::LoneRead { NextBundle::None } else { NextBundle::Read };
+        }
+        self.next_bundle == NextBundle::Read
+    }
+
     /// Lets the other requests go on without a read that waits for blocks. False: none waits, or they must wait too.
     fn set_read_aside(&mut self, proof: Proof, is_long: bool) -> bool {
         let is_aside = self.needs_blocks()
@@ -72,26 +89,26 @@ impl Replica {
     /// Whether it has cold reads whose blocks no round loads yet.
     #[inline]
     pub(crate) fn has_new_cold_reads(&self) -> bool {
-        self.reads.has_cold() && self.reads.lacks_round()
+        self.reads.has_cold() && self.reads.lacks_load()
     }
 
     /// Notes the round that loads the blocks which it has missed so far.
-    pub(crate) fn await_round(&mut self, round: u64) {
-        self.reads.await_round(round);
+    pub(crate) fn await_load(&mut self, round: u64) {
+        self.reads.await_load(round);
         if !self.is_busy() {
-            self.cold_writes.await_round(round);
+            self.cold_writes.await_load(round);
         }
     }
 
     /// Ends a round. False: nothing has changed for it, and another of its rounds is under way.
-    pub(crate) fn end_round(&mut self, round: u64) -> bool {
-        let has_writes = self.cold_writes.end_round(round, self.raft.last());
+    pub(crate) fn end_load(&mut self, round: u64) -> bool {
+        let has_writes = self.cold_writes.end_load(round, self.raft.last());
         // The answer of a paused query counts only if its read is still the first.
         if self.is_busy() {
-            self.reads.forget_round(round);
+            self.reads.forget_load(round);
             return true;
         }
-        self.reads.end_round(round) || has_writes || !self.reads.has_cold()
+        self.reads.end_load(round) || has_writes || !self.reads.has_cold()
     }
 
     /// Answers the read whose task was paused, if it still waits.

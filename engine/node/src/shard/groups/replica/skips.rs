@@ -44,6 +44,11 @@ impl Skips {
         self.is_new || !self.held.is_empty() || !self.skipped.is_empty()
     }
 
+    /// Whether an entry may have another fate than to be applied.
+    pub(crate) fn concerns(&self, entry: EntryId) -> bool {
+        self.is_waiting() || self.held.contains(&entry) || self.skipped.contains(&entry)
+    }
+
     pub(crate) fn fate(&mut self, next: EntryId) -> EntryFate {
         if self.is_new {
             return EntryFate::Wait;

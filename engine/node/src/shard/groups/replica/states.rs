@@ -87,14 +87,14 @@ impl ColdWrites {
         ColdWrites::Expected { loaded, until: Index(last.0 + ENTRIES_AFTER_MISS) }
     }
 
-    pub(super) fn await_round(&mut self, round: u64) {
+    pub(super) fn await_load(&mut self, round: u64) {
         if let ColdWrites::Loading(_, awaited @ None) = self {
             *awaited = Some(round);
         }
     }
 
     /// Returns whether it has waited for the round.
-    pub(super) fn end_round(&mut self, round: u64, last: Index) -> bool {
+    pub(super) fn end_load(&mut self, round: u64, last: Index) -> bool {
         let ColdWrites::Loading(count, awaited) = *self else { return false };
         (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(count, last)).is_some()
     }

@@ -35,6 +35,8 @@ pub(crate) enum Ended {
         answer: Result<Option<Ran>, NotYet>,
     },
     Decided(Decision),
+    /// The answers to the first bundles of a round.
+    Joined(Vec<Vec<u8>>),
     /// Later requests have run ahead, to request their blocks.
     Probed,
 }

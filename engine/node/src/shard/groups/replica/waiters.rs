@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use raft::{EntryId, Index, Term, Time};
 use runtime::SocketId;
 
-use crate::request::ReplyTo;
+use crate::request::{Purpose, ReplyTo, Ticket};
 
 /// A writer, and the entry it waits for.
 pub(crate) struct Waiter {
@@ -39,12 +39,17 @@ impl Waiters {
     /// Adds the waiter for the newest entry.
     pub(crate) fn add(&mut self, waiter: Waiter) {
         runtime::assert_in_tests!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
-        if self.list.back().is_none_or(|last| last.socket() != waiter.socket()) {
+        let bundled = if let ReplyTo::Client(Ticket { purpose: Purpose::Bundle(count), .. }) = waiter.to {
+            count
+        } else {
+            0
+        };
+        if bundled > 0 || self.list.back().is_none_or(|last| last.socket() != waiter.socket()) {
             let oldest = self.oldest().map_or(Index(u64::MAX), |oldest| oldest.index);
             while self.arrivals.front().is_some_and(|index| *index < oldest) {
                 self.arrivals.pop_front();
             }
-            self.arrivals.push_back(waiter.id.index);
+            (0..bundled.max(1)).for_each(|_| self.arrivals.push_back(waiter.id.index));
         }
         self.list.push_back(waiter);
     }

@@ -15,8 +15,13 @@ use crate::shard::turn::Turn;
 const LOGGED_AFTER: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Whether a paused task has its machine.
+    /// Whether a paused task or a round has its machine.
+    #[inline]
     pub(crate) fn is_busy(&self) -> bool {
+        self.task.is_paused() || self.round.is_some()
+    }
+
+    pub(crate) fn has_paused_task(&self) -> bool {
         self.task.is_paused()
     }
 
@@ -68,6 +73,8 @@ impl Replica {
         let before = self.unflushed.bytes();
         if self.give_back(worker) {
             self.end_task(ended, &mut turn.answers);
+        } else {
+            self.drop_round(&mut turn.answers);
         }
         let bytes = self.measure_memtable() - before;
         if bytes > 0 {

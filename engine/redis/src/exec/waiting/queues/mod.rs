@@ -107,6 +107,11 @@ impl Queues {
         [self.queues.values().map(BTreeMap::len).sum(), self.streams].map(|count| count as u64)
     }
 
+    /// The awaited keys of all databases.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.queues.values().flat_map(BTreeMap::keys).map(Vec::as_slice)
+    }
+
     /// When the next turn lapses.
     pub fn due_ms(&self) -> u64 {
         self.turns.first().map_or(u64::MAX, |(at, _)| *at)

@@ -6,7 +6,7 @@
 mod generator;
 mod large_strings;
 mod server;
-mod types;
+pub(crate) mod types;
 mod valkey;
 
 use super::fixture::FakeCluster;

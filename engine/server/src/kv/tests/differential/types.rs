@@ -144,6 +144,16 @@ fn collections_in_sixteen_groups_answer_as_redis_8_does() {
     compare_collections(3, 16, &SHAPES.split("; ").chain(NEWER_SHAPES.split("; ")).collect::<Vec<_>>());
 }
 
+/// A random command on collections, or one of the shapes `more`.
+pub(crate) fn draw_command(rng: &mut Rng, step: u32, more: &str) -> Vec<String> {
+    let (shapes, mut words) = (
+        Vec::from_iter([SHAPES, NEWER_SHAPES, more].into_iter().flat_map(|all| all.split("; "))),
+        Vec::new(),
+    );
+    rng.choice(shapes).unwrap().split(' ').for_each(|shape| expand(shape, rng, step, &mut words));
+    words
+}
+
 /// A script behind a plain write is decided on that write's rehearsal.
 #[test]
 fn plain_writes_have_the_replies_of_their_rehearsals() {

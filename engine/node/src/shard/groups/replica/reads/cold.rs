@@ -79,21 +79,21 @@ impl ReadQueue {
     }
 
     /// Whether cold reads need a round to begin.
-    pub(crate) fn lacks_round(&self) -> bool {
+    pub(crate) fn lacks_load(&self) -> bool {
         self.cold.values().any(|cold| cold.round.is_none())
     }
 
-    pub(crate) fn await_round(&mut self, round: u64) {
+    pub(crate) fn await_load(&mut self, round: u64) {
         self.cold.values_mut().for_each(|cold| _ = cold.round.get_or_insert(round));
     }
 
     /// Has the reads of a round wait for another.
-    pub(crate) fn forget_round(&mut self, round: u64) {
+    pub(crate) fn forget_load(&mut self, round: u64) {
         self.cold.values_mut().for_each(|cold| _ = cold.round.take_if(|own| *own == round));
     }
 
     /// Puts the reads of a round back in line, and returns whether it had any.
-    pub(crate) fn end_round(&mut self, round: u64) -> bool {
+    pub(crate) fn end_load(&mut self, round: u64) -> bool {
         self.wake(|cold| cold.round == Some(round))
     }
 

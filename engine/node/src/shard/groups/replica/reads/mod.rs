@@ -12,6 +12,7 @@
 //! An [independent](crate::request::Class) read may pass the plain writes that were not committed at its arrival, and
 //! the reads that wait for those. No read of its connection passes it, and others only while it is `cold` or its task has paused.
 
+mod bundles;
 mod cold;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,49 @@
+//! A shard's part in [rounds](crate::app::rounds): it runs the shares that it has got, and joins its own rounds.
+
+use runtime::Disk;
+
+use super::Shard;
+use super::message::{RanShare, ShardMessage};
+
+impl<D: Disk> Shard<D> {
+    /// Takes the messages of rounds, and brings the rounds as far as they can come.
+    #[inline(never)]
+    pub(super) fn advance_rounds(&mut self, messages: &mut Vec<ShardMessage>) {
+        for message in messages
+            .extract_if(.., |message| matches!(message, ShardMessage::Share(..) | ShardMessage::RanShare(_)))
+        {
+            match message {
+                ShardMessage::Share(id, share) => self.turn.send_share(self.turn.shard, id, share),
+                ShardMessage::RanShare(ran) => self.return_share(ran),
+                _ => unreachable!("the others stay"),
+            }
+        }
+        if self.turn.shares.is_empty() && !self.groups.has_rounds() {
+            return;
+        }
+        for (id, mut task, took) in std::mem::take(&mut self.turn.shares) {
+            let (began, share) = (self.turn.read_clock(), task.resume());
+            let took = took + self.turn.read_clock().saturating_sub(began);
+            let Some(share) = share else {
+                self.turn.shares.push((id, task, took));
+                continue;
+            };
+            let (done, left) = share.as_ref().map(|share| share.outcome()).unwrap_or_default();
+            self.turn.metrics().round_commands_total.add(done as u64);
+            left.into_iter()
+                .for_each(|reason| self.turn.directory.shard(self.turn.shard).serial.add(reason, 1));
+            self.return_share(RanShare { id, share, took });
+        }
+        self.turn.has_more |= self.turn.mesh.flush();
+        self.turn.pulse.begin_turn();
+        self.applier().join_rounds().into_iter().for_each(|bytes| self.store.count_applied(bytes));
+        self.route_outputs();
+    }
+
+    fn return_share(&mut self, ran: RanShare) {
+        match ran.id.owner {
+            owner if owner == self.turn.shard => self.groups[ran.id.replica].take_share(ran),
+            owner => self.turn.mesh.send(owner, ShardMessage::RanShare(ran)),
+        }
+    }
+}

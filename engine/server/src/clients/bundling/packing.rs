@@ -1,0 +1,201 @@
+//! Packs requests into a bundle, and takes its answer or the bundle itself apart again.
+
+use node::app::bundle::Bundle;
+use node::request::{Kind, ReplyTo, Request, RequestHead, Ticket};
+use redis::pack::{Pack, put_number};
+use redis::pieces::{self, Joining};
+use redis::{Command, key_slot};
+use snapshot::PARTITIONS;
+
+use crate::kv::partitions::partition_of;
+use crate::kv::round;
+
+/// A bundle takes no further connection from this number of pieces on, or from this size.
+const FULL_PIECES: usize = 1024;
+const FULL_BYTES: usize = 256 << 10;
+
+const NO_ROOM: &[u8] = b"-ERR too many long replies are under way: repeat this read, with no write behind it in its pipeline\r\n";
+
+/// A request in a bundle.
+struct Member {
+    ticket: Ticket,
+    kind: Kind,
+    joining: Joining,
+    pieces: usize,
+}
+
+/// The requests in a bundle, in the order in which they were made.
+#[derive(Default)]
+struct Contents {
+    members: Vec<Member>,
+    /// The partition of each of their pieces.
+    partitions: Vec<usize>,
+    /// A pack of the commands that were cut.
+    uncut: Vec<u8>,
+}
+
+/// A bundle that is being filled.
+#[derive(Default)]
+pub(super) struct Packer {
+    /// The head of its first request.
+    head: Option<RequestHead>,
+    contents: Contents,
+    sections: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+/// A bundle that waits for its answer.
+pub(super) struct Packed {
+    pub(super) request: Request,
+    contents: Contents,
+}
+
+/// Appends a command to a pack, and returns its length.
+#[inline]
+fn put_command(pack: &mut Vec<u8>, command: &Command<'_>) -> usize {
+    let bytes = command.encoded_bytes();
+    put_number(pack, bytes as u64);
+    let start = pack.len();
+    pack.resize(start + bytes, 0);
+    command.encode(&mut pack[start..]);
+    bytes
+}
+
+impl Packer {
+    /// Adds a client's request whose command can be cut.
+    #[inline]
+    pub(super) fn add(&mut self, head: &RequestHead, command: &Command<'_>) {
+        if self.head.is_none() {
+            self.head = Some(*head);
+            self.sections.resize_with(PARTITIONS, Vec::new);
+        }
+        let Contents { members, partitions, uncut } = &mut self.contents;
+        let before = partitions.len();
+        let joining = pieces::cut(command, |piece, key| {
+            let partition = partition_of(key_slot(key));
+            self.bytes += put_command(&mut self.sections[partition], piece);
+            partitions.push(partition);
+        });
+        let (joining, ticket) = joining.zip(head.reply_to.ticket()).expect("the request was checked");
+        if joining != Joining::Whole {
+            put_command(uncut, command);
+        }
+        members.push(Member { ticket, kind: head.kind, joining, pieces: partitions.len() - before });
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.contents.partitions.len() >= FULL_PIECES || self.bytes >= FULL_BYTES
+    }
+
+    /// Ends the bundle as a read, with the head of its first request.
+    pub(super) fn finish(&mut self) -> Option<Packed> {
+        let request = Request {
+            head: self.head.take()?,
+            bytes: Bundle::encode(self.contents.partitions.len(), &self.sections),
+        };
+        for section in &mut self.sections {
+            section.clear();
+            section.shrink_to(FULL_BYTES / 16);
+        }
+        self.bytes = 0;
+        let next = Contents {
+            members: Vec::with_capacity(self.contents.members.len()),
+            partitions: Vec::with_capacity(self.contents.partitions.len()),
+            uncut: Vec::new(),
+        };
+        Some(Packed { request, contents: std::mem::replace(&mut self.contents, next) })
+    }
+}
+
+impl Packed {
+    pub(super) fn tickets(&self) -> impl ExactSizeIterator<Item = Ticket> {
+        self.contents.members.iter().map(|member| member.ticket)
+    }
+
+    /// Brings one item for each piece from the bundle's order into that of the requests. `None`: their number is wrong.
+    fn in_order<'a>(&self, items: impl Iterator<Item = &'a [u8]>) -> Option<Vec<&'a [u8]>> {
+        let (partitions, mut next) = (&self.contents.partitions, [0; PARTITIONS]);
+        let mut sorted = Vec::with_capacity(partitions.len());
+        sorted.extend(items);
+        partitions.iter().for_each(|partition| next[*partition] += 1);
+        next.iter_mut().fold(0, |start, count| start + std::mem::replace(count, start));
+        let take = |partition: &usize| {
+            next[*partition] += 1;
+            sorted[next[*partition] - 1]
+        };
+        (sorted.len() == partitions.len()).then(|| partitions.iter().map(take).collect())
+    }
+
+    /// Gives each request its reply, and returns the reads that must be repeated for lack of room. `None`: the answer is malformed.
+    pub(super) fn unpack(&self, answer: &[u8], mut take: impl FnMut(Ticket, &[u8])) -> Option<Vec<Request>> {
+        let (replies, members) = (self.in_order(round::replies(answer))?, &self.contents.members);
+        let (mut joined, mut next, mut repeated) = (Vec::new(), 0, Vec::new());
+        for (place, Member { ticket, joining, pieces, .. }) in members.iter().enumerate() {
+            let own = &replies[next..][..*pieces];
+            next += pieces;
+            match joining {
+                _ if repeated.last() >= Some(&place) => {}
+                // The later reads of its connection must not show an earlier state, and it must see no later write.
+                _ if own.iter().any(|reply| reply.is_empty()) => {
+                    let rest = (place..members.len())
+                        .take_while(|later| members[*later].ticket.socket == ticket.socket);
+                    if rest.clone().all(|later| members[later].kind == Kind::Read) {
+                        repeated.extend(rest)
+                    } else {
+                        take(*ticket, NO_ROOM)
+                    }
+                }
+                Joining::Whole => take(*ticket, own[0]),
+                _ => {
+                    joined.clear();
+                    joining.join(own, &mut joined);
+                    take(*ticket, &joined);
+                }
+            }
+        }
+        let singles = if repeated.is_empty() { Vec::new() } else { self.singles() };
+        Some(
+            singles
+                .into_iter()
+                .enumerate()
+                .filter(|(place, _)| repeated.binary_search(place).is_ok())
+                .map(|(_, single)| single)
+                .collect(),
+        )
+    }
+
+    pub(super) fn connections(&self) -> u16 {
+        self.contents
+            .members
+            .chunk_by(|one, next| one.ticket.socket == next.ticket.socket)
+            .count()
+            .try_into()
+            .unwrap_or(u16::MAX)
+    }
+
+    pub(super) fn only_reads(&self) -> bool {
+        self.contents.members.iter().all(|member| member.kind == Kind::Read)
+    }
+
+    /// Its requests as they were made.
+    pub(super) fn singles(&self) -> Vec<Request> {
+        let all = Bundle::decode(&self.request.bytes)
+            .into_iter()
+            .flat_map(|bundle| round::pieces(bundle, &(0..PARTITIONS)));
+        let (all, mut uncut, mut next) = (
+            self.in_order(all.map(|(_, piece)| piece)).expect("it was packed here"),
+            Pack(&self.contents.uncut),
+            0,
+        );
+        let single = |&Member { ticket, kind, joining, pieces }: &Member| {
+            let bytes =
+                if joining == Joining::Whole { all[next] } else { uncut.next().expect("it was kept") };
+            next += pieces;
+            Request {
+                head: RequestHead { kind, reply_to: ReplyTo::Client(ticket), ..self.request.head },
+                bytes: bytes.to_vec(),
+            }
+        };
+        self.contents.members.iter().map(single).collect()
+    }
+}

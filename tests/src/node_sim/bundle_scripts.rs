@@ -1,0 +1,133 @@
+//! Scripts about bundles and rounds. The witness compares each answer with that of the third machine, which applies in series.
+
+use fastrand::Rng;
+use testkit::client::Value;
+
+use super::script::Script;
+use crate::core_sim::trace::Trace;
+
+const MS: u64 = 1000;
+
+/// Three machines of three shards, the first of which leads.
+fn begin(random: &mut Rng, trace: Trace) -> Script {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.has_bundles, profile.shards) = (true, 3);
+        (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 200, 0);
+    });
+    script.pass(2000 * MS + random.u64(..100 * MS));
+    script.lead(0);
+    script.put(0, "k", "old");
+    let rounds =
+        script.world.machines[0].running().map(|node| node.directory().metrics(0).rounds_total.get());
+    script.claim(rounds > Some(0), "a SET has taken no round");
+    script
+}
+
+fn claim_reply(script: &mut Script, machine: usize, line: &str, expected: &Value) {
+    let seen = script.ask_at_once(machine, line);
+    script.claim(seen.as_ref() == Some(expected), &format!("{line} gives {seen:?}"));
+}
+
+/// A write in a round wakes a blocked client, and breaks a watch.
+pub fn a_round_tells_waiters_and_watchers(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    for machine in [0, 1, 0] {
+        script.block(machine, "BLPOP jobs 0");
+        script.ask_at_once(0, "RPUSH jobs one");
+        script.pass(100 * MS);
+        claim_reply(&mut script, 0, "LLEN jobs", &Value::Integer(0));
+        script.send(machine, &["WATCH k".to_owned()]);
+        script.pass(100 * MS);
+        script.send_aside(1, "SET k new");
+        script.pass(100 * MS);
+        script.send_more(1, &["MULTI", "SET never 1", "EXEC"].map(String::from));
+        let count = script.replies(3).len();
+        script.claim(count == 3, "the transaction is not answered");
+        claim_reply(&mut script, 0, "EXISTS never", &Value::Integer(0));
+    }
+    script.end();
+}
+
+/// Each bundle of a round has its own time, and a read sees no key beyond its deadline.
+pub fn bundles_keep_their_times(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    for machine in [0, 1, 0, 1] {
+        script.ask_at_once(machine, "SET brief 1 PX 30");
+        script.pass(35 * MS);
+        claim_reply(&mut script, machine, "EXISTS brief", &Value::Integer(0));
+    }
+    (0..3).for_each(|machine| script.slow_log(machine, 200 * MS));
+    for number in 0..30 {
+        script.send_aside(number % 2, "INCR n\r\nPEXPIRE n 20 NX\r\nPEXPIRETIME n\r\nINCR n");
+        script.pass(3 * MS);
+    }
+    script.pass(3000 * MS);
+    claim_reply(&mut script, 0, "DBSIZE", &Value::Integer(1));
+    script.end();
+}
+
+/// Large sets give the same members on all replicas: in bundles and in scripts, after a restart, and under new names.
+pub fn partitions_draw_alike_on_all_replicas(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    let (members, each) =
+        (Vec::from_iter((0..200).map(|number| format!("m{number}"))).join(" "), |shape: &str| {
+            Vec::from_iter((0..8).map(|set| shape.replace('#', &set.to_string())))
+        });
+    script.pipeline(0, &each(&format!("SADD s# {members}")));
+    for step in 0..3 {
+        script.pipeline(0, &[vec!["SPOP s0".to_owned(); 5], each("SPOP s#")].concat());
+        script.ask_at_once(0, "SPOP s1");
+        if step == 1 {
+            script.save(2);
+            script.pass(500 * MS);
+            script.restart(2);
+            script.wait_has_all(2);
+            script.pipeline(0, &each("SPOP s#"));
+        }
+        let popped = script
+            .ask_at_once(0, "EVAL \"return redis.call('SPOP','s2')\" 0")
+            .and_then(|member| member.text());
+        script.claim(
+            popped.as_ref().is_some_and(|member| member.starts_with('m')),
+            &format!("the script pops {popped:?}"),
+        );
+        claim_reply(
+            &mut script,
+            0,
+            &format!("SISMEMBER s2 {}", popped.unwrap_or_default()),
+            &Value::Integer(0),
+        );
+    }
+    script.pipeline(0, &[each("SADD s# last"), each("RENAME s# other#")].concat());
+    let removed = script.pipeline(1, &each("SREM other# last"));
+    script.claim(removed == vec![Value::Integer(1); 8], &format!("SREM gives {removed:?}"));
+    script.end();
+}
+
+/// A read follows its connection's write, though that is in another bundle.
+pub fn a_connection_has_one_bundle_under_way(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    (0..3).for_each(|machine| script.slow_log(machine, 200 * MS));
+    script.send(0, &["SET fresh 1".to_owned()]);
+    script.pass(20 * MS);
+    script.send_more(0, &["EXISTS fresh".to_owned()]);
+    let replies = script.replies(2);
+    script.claim(replies.last() == Some(&Value::Integer(1)), &format!("the replies are {replies:?}"));
+    script.end();
+}
+
+/// A leader that is cut off answers no bundle of reads in the round of an earlier entry.
+pub fn a_round_takes_no_read_without_proof(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    script.world.weather.slow(|_, to| if to == 0 { 300 * MS } else { 0 });
+    script.send_aside(0, "SET other 2");
+    script.pass(50 * MS);
+    script.world.weather.slow(|from, to| if from == 0 || to == 0 { 3000 * MS } else { 0 });
+    script.send(0, &["GET k".to_owned()]);
+    script.pass(500 * MS);
+    let has_committed = script.holds(0, "other").is_some();
+    script
+        .claim(has_committed && !script.has_reply(), "the entry has not committed, or the read is answered");
+    script.heal();
+    script.end();
+}
