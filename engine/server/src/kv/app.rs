@@ -19,6 +19,7 @@ use super::databases::{range_tombstones, restore_head, save_head, save_range_tom
 use super::drawing::Drawing;
 use super::entry::{self, map_key, restore_key};
 use super::expiring_pieces::is_expiry;
+use super::expiry::ColdBlocks;
 use super::machine::{Kv, TOUCHED_MAX, refuse};
 use super::parts::{Sweep, is_of_parts};
 use super::removals::{command_fits, step_fits};
@@ -315,7 +316,7 @@ impl App for Kv {
     fn maintain(&mut self) {
         match self.group.sweep {
             _ if self.databases.dropped().is_some() => self.free_space(),
-            _ if self.has_leftovers() => self.free_leftovers(),
+            _ if self.has_leftovers() => self.free_leftovers(ColdBlocks::Request),
             Some(sweep) => self.sweep_some(sweep),
             None => self.count_some(),
         }

@@ -30,6 +30,15 @@ struct Expired {
     keys: Vec<(Vec<u8>, (Weight, Owned))>,
 }
 
+/// What a scan for keys to free does about a block that is not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ColdBlocks {
+    /// It ends, and the block is loaded before the next slice.
+    Request,
+    /// It reads the block itself, because nothing is loaded while an entry is applied.
+    Read,
+}
+
 /// What the store still has of a range of keys that are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remains {
@@ -201,19 +210,19 @@ impl Kv {
     pub(super) fn free_space(&mut self) {
         let Some(space) = self.databases.dropped() else { return };
         let [start, end] = [0, redis::SLOT_COUNT].map(|slot| Position::slot_start(slot).within(space));
-        if self.free_some(start..end, Remains::Keys) {
+        if self.free_some(start..end, Remains::Keys, ColdBlocks::Request) {
             self.databases.freed(space);
         }
     }
 
     /// Frees some keys of a range that no count has. True: none is left.
-    pub(super) fn free_some(&mut self, range: Range<Position>, remains: Remains) -> bool {
+    pub(super) fn free_some(&mut self, range: Range<Position>, remains: Remains, cold: ColdBlocks) -> bool {
         let Range { start, end } = range;
         // The scan skips the keys that earlier slices have deleted.
         let freeing =
             self.group.freeing.take().filter(|freeing| freeing.range == range && freeing.remains == remains);
         let (from, rounds) = freeing.map_or((start, 0), |freeing| (freeing.from, freeing.rounds));
-        let waits = rounds == ROUNDS_MAX;
+        let waits = rounds == ROUNDS_MAX || cold == ColdBlocks::Read;
         let look = || {
             let keys: &mut dyn Iterator<Item = _> = match remains {
                 Remains::Keys => &mut self.values_from(from).map(|(position, key, value)| {

@@ -12,6 +12,7 @@ use redis::{Expires, Keyspace, StoredScripts, Value};
 
 use super::steps::{Record, SAME_TIME_MS, Sums};
 use crate::kv::counts::Counts;
+use crate::kv::expiry::ColdBlocks;
 use crate::kv::hash::Position;
 use crate::kv::ledger::State;
 use crate::kv::machine::Kv;
@@ -132,12 +133,13 @@ impl Kv {
         if slots.is_empty() {
             return true;
         }
-        // The leader has freed its leftovers by now, and the other replicas nearly all of theirs.
+        // The leader has freed its leftovers by now, but another replica may be behind.
         let is_in_the_way =
             |kv: &mut Kv| kv.begin_moves().leftovers.iter().any(|old| super::overlap(&old.slots, slots));
         while is_in_the_way(self) && !runtime::mutant!("moving.old_keys_return") {
             runtime::mark!("moving.wiped");
-            self.free_leftovers();
+            self.free_leftovers(ColdBlocks::Read);
+            self.store.release_blocks();
         }
         self.begin_moves().arrival = Some(Box::new(Inflow {
             id,

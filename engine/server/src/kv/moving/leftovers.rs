@@ -7,7 +7,7 @@ use redis::pack::{Pack, put_numbers};
 use snapshot::RangeTombstones;
 
 use super::steps::{Handing, put_slots, take_slots};
-use crate::kv::expiry::Remains;
+use crate::kv::expiry::{ColdBlocks, Remains};
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
 
@@ -75,10 +75,10 @@ impl Kv {
         self.databases.moves.as_ref().is_some_and(|moves| !moves.leftovers.is_empty())
     }
 
-    /// Frees some of what moves have left behind, as far as its blocks are in memory.
-    pub(in crate::kv) fn free_leftovers(&mut self) {
+    /// Frees some of what moves have left behind.
+    pub(in crate::kv) fn free_leftovers(&mut self, cold: ColdBlocks) {
         let Some(leftover) = self.begin_moves().leftovers.pop() else { return };
-        if !self.free_some(leftover.positions(), leftover.remains) {
+        if !self.free_some(leftover.positions(), leftover.remains, cold) {
             self.begin_moves().leftovers.push(leftover);
         }
     }
