@@ -68,7 +68,7 @@ fn reads_of_all_types_count_as_hits_and_misses() {
     let nodes = &mut [1, 2, 3].map(|node| connect(cluster.address(node)));
     lines(&mut nodes[0], "HSET h f v; RPUSH l a; SET s v; LPOP none");
     lines(&mut nodes[0], "HGETALL h; HGET h none; LRANGE l 0 -1; GET s; ZCARD none; GET none");
-    lines(&mut nodes[0], "EXISTS h; TTL s; TYPE none; WATCH s");
+    lines(&mut nodes[0], "EXISTS h; TTL s; TYPE none; WATCH s; MGET s none s");
     let mut total = |name: &str| -> u64 {
         let count = |node: &mut Client| {
             let info = flat(&lines(node, "INFO stats"));
@@ -76,7 +76,7 @@ fn reads_of_all_types_count_as_hits_and_misses() {
         };
         nodes.iter_mut().filter_map(count).sum()
     };
-    assert_eq!((total("keyspace_hits:"), total("keyspace_misses:")), (6, 3));
+    assert_eq!((total("keyspace_hits:"), total("keyspace_misses:")), (8, 4));
 }
 
 #[test]

@@ -59,7 +59,7 @@ pub enum Purpose {
 pub enum Form {
     /// Only as a reply.
     Plain,
-    /// Also as a hit, or as a miss if it is nil.
+    /// Also as a hit, or as a miss if it is nil. Of an array each element counts so.
     Lookup,
 }
 

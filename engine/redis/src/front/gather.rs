@@ -190,15 +190,18 @@ impl Gather {
 
     /// How many keys the parts of an MGET found, and how many not; of other commands none.
     pub fn lookups(&self) -> (u64, u64) {
-        let (mut found, mut missed) = (0, 0);
-        if let Merge::Values(_) = self.merge {
-            for reply in self.replies.iter().flatten() {
-                let mut body = proto::array(reply).map_or(&[][..], |(_, body)| body);
-                while let Some((element, rest)) = proto::split(body).filter(|_| !body.is_empty()) {
-                    let is_missing = u64::from(element == b"$-1\r\n");
-                    (found, missed, body) = (found + 1 - is_missing, missed + is_missing, rest);
-                }
-            }
+        let parts = self.replies.iter().flatten().filter(|_| matches!(self.merge, Merge::Values(_)));
+        parts
+            .map(|reply| Gather::lookups_in(reply))
+            .fold((0, 0), |all, part| (all.0 + part.0, all.1 + part.1))
+    }
+
+    /// The same for one reply to an MGET.
+    pub fn lookups_in(reply: &[u8]) -> (u64, u64) {
+        let (mut found, mut missed, mut body) = (0, 0, proto::array(reply).map_or(&[][..], |(_, body)| body));
+        while let Some((element, rest)) = proto::split(body).filter(|_| !body.is_empty()) {
+            let is_missing = u64::from(element == b"$-1\r\n");
+            (found, missed, body) = (found + 1 - is_missing, missed + is_missing, rest);
         }
         (found, missed)
     }

@@ -67,8 +67,12 @@ impl Clients {
             self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
         }
         if purpose == Purpose::Whole(Form::Lookup) && outcome == Outcome::Done {
-            let is_missing = u64::from(*bytes == *b"$-1\r\n");
-            self.directory.metrics(self.shard).count_lookups(1 - is_missing, is_missing);
+            let (found, missed) = match &*bytes {
+                [b'*', ..] => redis::Gather::lookups_in(&bytes),
+                b"$-1\r\n" => (0, 1),
+                _ => (1, 0),
+            };
+            self.directory.metrics(self.shard).count_lookups(found, missed);
         }
         if let Purpose::Part(part) = purpose {
             return self.on_part(index, reply, part, bytes.into_owned());

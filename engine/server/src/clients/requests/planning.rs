@@ -375,7 +375,7 @@ fn reserve_grown_reply(client: &mut Connection, command: &ParsedCommand, bytes: 
 
 /// Whether the reply counts as a keyspace hit or miss.
 fn is_lookup(request: &Request<'_>) -> bool {
-    matches!(request.command, Command::Get { .. })
+    matches!(request.command, Command::Get { .. } | Command::MGet { .. })
 }
 
 /// Whether a command is HTTP, from a browser or a cross-protocol attack. Its connection closes without a reply, as in Redis.
