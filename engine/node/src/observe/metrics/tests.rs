@@ -129,3 +129,12 @@ fn the_page_says_what_the_registry_says() {
     let written = std::fs::read_to_string(path).unwrap();
     assert!(written == page(), "docs/reference/metrics.md is outdated: run the command that it names");
 }
+
+#[test]
+fn prometheus_gets_every_metric() {
+    let node = node(2);
+    let text = as_text(&node);
+    for Metric { name, .. } in typed(&node) {
+        assert!(text.contains(&format!("\n{name}")), "{name}");
+    }
+}

@@ -6,7 +6,7 @@ use raftlog::Spread;
 
 use crate::directory::Directory;
 use crate::metrics::{Distribution, Row, Value};
-use crate::observe::metrics::of_node;
+use crate::observe::metrics::{of_node, of_serial};
 
 /// The text formats of `/metrics`. They have the same samples, and differ in the lines that describe them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ fn write_all(out: &mut String, style: (Format, Naming), directory: &Directory) -
         "# TYPE ringraft_build_info gauge\n# HELP ringraft_build_info the release of this node, as a label\n",
     );
     writeln!(out, "ringraft_build_info{{version=\"{version}\"}} 1")?;
-    for row in of_node(directory).rows {
+    for row in of_node(directory).rows.into_iter().chain(of_serial(directory).rows) {
         write_metric(out, style, &[row], &[""])?;
     }
     let shards: Vec<Vec<Row>> = directory
