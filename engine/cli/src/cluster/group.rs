@@ -32,6 +32,7 @@ pub(crate) struct GroupArgs {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// List the groups in the order of their slots, and the move that is under way
+    #[command(alias = "list")]
     Ls {
         /// Print JSON
         #[arg(long)]

@@ -54,6 +54,7 @@ pub enum Action {
         target: Target,
     },
     /// List the nodes
+    #[command(alias = "list")]
     Ls {
         /// Print JSON
         #[arg(long)]

@@ -35,7 +35,7 @@ reasons! {
     FewConnections = 6, "few_connections", "fewer than 8 connections are busy";
     LightLoad = 7, "light_load", "one core keeps up with the load";
     NoCores = 8, "no_free_core", "no other core has room, for example because the clients run on this machine";
-    Commands = 9, "commands", "the connections send scripts, blocking commands or others that need the whole group";
+    Commands = 9, "commands", "the connections send scripts, blocking commands, commands such as `RENAME` with several keys, or writes such as `GETDEL` and `LTRIM` whose cost depends on the value";
     LargeValues = 10, "large_values", "commands or replies exceed 16 KiB";
     ColdData = 11, "cold_data", "the keys are read from the disk";
     Locks = 12, "slot_move", "slots are moving";
@@ -43,5 +43,5 @@ reasons! {
     HotKeys = 14, "hot_keys", "the commands are for one key or hash tag";
     Waiters = 15, "awaited_keys", "many keys are watched, or awaited by blocked clients";
     ShortRounds = 16, "few_requests", "too few commands are under way at a time: use more connections or deeper pipelines";
-    ForeignParts = 17, "older_values", "large values were renamed, or written before the group had partitions";
+    ForeignParts = 17, "older_values", "large values were renamed, or written before an upgrade or while their leader had one shard";
 }

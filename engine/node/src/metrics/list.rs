@@ -212,11 +212,11 @@ metrics! {
         files_damaged_total: Counter, "sorted files that it has found damaged or missing";
         blocks_brought_total: Counter, "blocks of about 16 KiB that were read and verified";
         blocks_hits_total: Counter, "lookups of a key in sorted files that needed no block loaded, approximately";
-        blocks_misses_total: Counter, "lookups that did";
+        blocks_misses_total: Counter, "lookups that did; a GET counts once for each file from which it loads a block";
         blocks_waits_total: Counter, "times that a group has waited for blocks. If this grows while `blocks_bytes` is at its limit, give the node more memory";
     }
     "Compactions"
-    "Flushes write sorted files, and compactions merge them. The bytes of both over `log_written_bytes_total` tell how often each byte is written again." {
+    "Flushes write sorted files, and compactions merge them. The bytes of both over `log_written_bytes_total` tell how much they write for each byte of the log, which compression can bring below 1." {
         files_bytes: Gauge, "the size of the sorted files that hold the groups' keys";
         files_plain_bytes: Gauge, "about the size that they would have without compression";
         flushed_bytes_total: Counter, "bytes of the files that flushes have written";

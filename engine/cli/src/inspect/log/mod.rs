@@ -21,6 +21,7 @@ pub struct LogArgs {
 #[derive(Debug, Clone, Subcommand)]
 pub enum Action {
     /// Segments, and where every group is: what a start would find
+    #[command(alias = "list")]
     Ls(Of),
     /// Every record, in the order written
     Dump(dump::DumpArgs),

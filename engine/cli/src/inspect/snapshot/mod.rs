@@ -25,6 +25,7 @@ pub enum Action {
     /// Have running nodes save all their groups now, so that their logs get short
     Take(take::TakeArgs),
     /// The files of a stopped node: which ones a start would use, and what they hold
+    #[command(alias = "list")]
     Ls(Of),
     /// Every item of every snapshot of a stopped node, in the order of slot, hash and key
     Dump(dump::DumpArgs),
