@@ -56,7 +56,7 @@ impl Replica {
                 break false;
             }
         };
-        if self.needs_blocks() || self.reads.has_cold() {
+        if (self.needs_blocks() || self.reads.has_cold()) && !self.reads.is_starved() {
             self.probe_reads(answers.lookups());
         }
         is_done && !self.is_busy()
@@ -86,10 +86,10 @@ impl Replica {
         is_aside
     }
 
-    /// Whether it has cold reads whose blocks no round loads yet.
+    /// Whether it has cold reads whose blocks no round loads yet. They wait for a paused probe, whose blocks would evict theirs.
     #[inline]
     pub(crate) fn has_new_cold_reads(&self) -> bool {
-        self.reads.has_cold() && self.reads.lacks_load()
+        self.reads.has_cold() && self.reads.lacks_load() && !self.is_busy()
     }
 
     /// Notes the round that loads the blocks which it has missed so far.

@@ -29,6 +29,14 @@ impl ReadQueue {
         })
     }
 
+    /// Whether the postponed read has missed so often that only its own blocks are to be loaded.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.independent
+            .reads
+            .front()
+            .is_some_and(|read| read.number == self.postponed && read.misses >= MISSES_MAX)
+    }
+
     /// Takes the postponed read out of its line. With `is_proven` it needs no further confirmation. False: it must keep its place.
     pub(crate) fn set_aside(&mut self, is_proven: bool, is_long: bool) -> bool {
         let line = &mut self.independent;
