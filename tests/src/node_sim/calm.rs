@@ -131,6 +131,10 @@ impl World {
         if self.has_leftovers(|what| what.starts_with("transactions")) {
             return Some("transactions go on".into());
         }
+        // A new leader may send one to a follower whose answer it has not yet seen.
+        if self.has_leftovers(|what| what == "snapshots sent") {
+            return Some("a snapshot is being sent".into());
+        }
         if let Some(request) = self.typed.awaited() {
             return Some(format!("a client waits for the answer to {request}"));
         }

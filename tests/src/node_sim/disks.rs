@@ -14,6 +14,7 @@ use testkit::disk::{Rates, Silent, SimDisk};
 
 use super::machine::{Machine, Process};
 use super::profile::Profile;
+use super::versions::Version;
 use super::weather::Spell;
 use super::world::{Happening, World};
 
@@ -154,7 +155,8 @@ impl World {
         let quiet = here.is_awake(self.now_us)
             && here.disks.iter().all(|disk| disk.next_due().is_none_or(|due| due > self.now_us + 1_000));
         let is_allowed = self.profile.is_beyond || self.operator.is_idle() && self.is_whole();
-        if !quiet || !is_allowed {
+        // The damage may protect the node for good, and then its version could not be changed.
+        if !quiet || !is_allowed || here.version != Version::Good {
             return;
         }
         let disk = here.disks[shard].clone();
