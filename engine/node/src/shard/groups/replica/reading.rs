@@ -4,7 +4,6 @@ use raft::EntryId;
 use snapshot::{Lookups, NotYet};
 
 use super::Replica;
-use super::reads::PROBED_MAX;
 use super::reads::Query;
 use super::round::NextBundle;
 use super::task::{Ended, Proof};
@@ -191,13 +190,9 @@ impl Replica {
         runtime::mark!("read.cold");
         forget(&mut self.reply);
         let mut queries = self.reads.take_unprobed();
-        queries.extend(
-            self.reads
-                .waiting()
-                .skip(1)
-                .take(if self.needs_blocks() { PROBED_MAX } else { 0 })
-                .map(Query::from),
-        );
+        if self.needs_blocks() {
+            queries.extend(self.reads.next_probes());
+        }
         if queries.is_empty() {
             return;
         }

@@ -8,6 +8,8 @@ use crate::request::{Class, ReplyTo};
 
 /// A read that misses more often holds up its group, so that no other request evicts its blocks.
 const MISSES_MAX: u8 = 12;
+/// A read is probed no more often, so that a cache which cannot keep its blocks costs no quadratic work.
+const PROBES_MAX: u8 = 6;
 /// No read waits this long for its blocks.
 const WAIT_MS_MAX: u64 = 600_000;
 
@@ -64,6 +66,18 @@ impl ReadQueue {
     /// Takes the queries of the reads that have gone behind cold ones.
     pub(crate) fn take_unprobed(&mut self) -> Vec<Query> {
         std::mem::take(&mut self.unprobed)
+    }
+
+    /// The queries to probe behind the first read, about in the order of their answers.
+    pub(crate) fn next_probes(&mut self) -> impl Iterator<Item = Query> {
+        let all = [&mut self.independent, &mut self.ordered].into_iter().flat_map(|line| {
+            let bytes = &line.bytes;
+            line.reads.iter_mut().map(move |read| (&mut read.probes, &bytes[read.start..read.end]))
+        });
+        all.skip(1).take(PROBED_MAX).filter(|(probes, _)| **probes < PROBES_MAX).map(|(probes, query)| {
+            *probes += 1;
+            Query::from_slice(query)
+        })
     }
 
     /// Whether the entry `index` may be applied before the cold reads are answered. The next key expires at `due_ms`.

@@ -111,6 +111,8 @@ struct WaitingRead {
     confirmation: Confirmation,
     /// How often it has been cold.
     misses: u8,
+    /// How often it has been probed in its line.
+    probes: u8,
     passing: Passing,
     position: Position,
     start: usize,
@@ -201,6 +203,7 @@ impl ReadQueue {
             number,
             confirmation,
             misses: 0,
+            probes: 0,
             passing: Passing::InTurn,
             position,
             start,
@@ -335,11 +338,6 @@ impl ReadQueue {
     /// Takes the deadlines of the reads that were answered since the last call.
     pub(crate) fn take_answered(&mut self) -> std::vec::Drain<'_, Time> {
         self.answered.drain(..)
-    }
-
-    /// The queries that wait, about in the order of their answers.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = &[u8]> {
-        self.independent.queries().chain(self.ordered.queries())
     }
 
     /// Whether answers of this turn rely on a lease.
