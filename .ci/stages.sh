@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # The stages, and the parts of a long run. `.ci/run` reads this file, and docs/internals/testing.md describes it.
 
-short_run=(format python lints library docs tests heavy rounds simulations mutants costs power soak demo)
+short_run=(format python lints library docs tests backends heavy rounds simulations mutants costs power soak demo)
 
 # A part is a stage, with its argument after a colon. Split a part that takes more than 25 minutes on two cores.
 long_run=(
-    format python lints library docs benches costs
+    format python lints library docs backends benches costs
     tests:{differential,others}
     heavy:{{1..8}/8,small_node_with_{sets,others}}
     simulations:{core,strings,types,spanning,moving,placed,bundled}
@@ -50,7 +50,7 @@ stage_python() {
     done
 }
 
-stage_lints() { cargo clippy --locked --quiet --workspace --all-targets --features heavy,compare -- -D warnings; }
+stage_lints() { cargo clippy --locked --quiet --workspace --all-targets --features heavy,compare,backends -- -D warnings; }
 
 # The packages as a program gets them that embeds the engine.
 stage_library() {
@@ -88,6 +88,9 @@ stage_tests() {
     provide_references
     cargo test --locked --workspace --no-fail-fast "${chosen[@]}" 2>&1 | tee -a "$test_log"
 }
+
+# The suites of GlueSQL and kvdb on the map.
+stage_backends() { cargo test --locked --quiet -p ringraft-backends --features backends 2>&1 | tee -a "$test_log"; }
 
 heavy_tests() { cargo test "${optimised_build[@]}" --test it -- "$@"; }
 
@@ -162,7 +165,7 @@ stage_mutants() {
         return
     fi
     "$optimised/mutants" --seeds 1000 CommitsByOne
-    for name in log.acked_before_sync write.hard_state_forgotten types.old_score_stays waiting.last_is_first order. machine.; do
+    for name in log.acked_before_sync write.hard_state_forgotten types.old_score_stays waiting.last_is_first order. machine. map.; do
         "$optimised/mutants" --nodes "$name"
     done
 }

@@ -16,6 +16,7 @@ mod idle;
 mod keyspace;
 mod load;
 mod log;
+mod map;
 mod peers;
 mod redis;
 mod replication;
@@ -112,6 +113,18 @@ enum What {
         /// Measured seconds of each cell.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
+    },
+    /// The map as a storage backend beside fjall and redb, with every commit synced. With the defaults it takes about 10 minutes.
+    Map {
+        /// Where all data goes [default: a fresh directory below the current one].
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        /// Rounds; the figures are medians over them.
+        #[arg(long, default_value_t = 3)]
+        rounds: u32,
+        /// The number of keys.
+        #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(10_000..))]
+        keys: u64,
     },
     /// One node of a map, for `compare etcd`.
     #[command(hide = true)]
@@ -230,6 +243,7 @@ fn main() -> anyhow::Result<ExitCode> {
         What::Etcd { cells, servers, seconds } => {
             return servers.compare(seconds, |dir, settings| etcd::run(dir, settings, &cells));
         }
+        What::Map { dir, rounds, keys } => map::run(fresh(dir)?.path(), rounds.max(1), keys)?,
         What::MapNode(node) => node.serve()?,
         What::Watches { servers, seconds } => return servers.compare(seconds, watches::run),
         What::Raft { rounds, share_min } => {

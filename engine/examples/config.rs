@@ -1,4 +1,4 @@
-//! A store for configuration, as people run etcd for: revisions, transactions, a watch, leases and a lock, through a client
+//! A store for configuration, as people run etcd for: revisions, batches, a watch, leases and a lock, through a client
 //! that outlives its node. `cargo run --example config`
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let map = cluster.client().password("a long password").connect().await?.map()?;
     let mut watch = map.watch("config/", map.revision().await?);
 
-    // A transaction that holds only if no other writer came between.
+    // A batch that holds only if no other writer came between.
     map.put("config/workers", "4").await?;
     let (_, revision) = map.get_with_revision("config/workers").await?;
     let change = Batch::new().require_revision("config/workers", revision).put("config/workers", "8");

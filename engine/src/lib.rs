@@ -30,13 +30,14 @@ pub use embed::simulation;
 #[doc(inline)]
 pub use embed::{
     AddMemberError, Address, Applied, BackupError, Batch, Builder, COMMAND_BYTES_MAX, CheckEntry, Client,
-    Config, ConnectError, Connector, Decided, Direction, Engine, EngineStatus, Entry, EntryId, Event, Events,
-    Fatal, FatalHook, FollowerState, FollowerStatus, FormatError, Frozen, Group, GroupId, GroupStatus,
-    Handle, Index, IsDeleted, Items, Key, KeyCount, KeyPrefix, KeyRange, Kind, Lease, Level, LocalCluster,
-    Lock, Machine, Map, MapError, Member, MemberState, MembersError, Metric, MetricValue, Mib, MissingNode,
-    NodeId, NotYet, Older, Options, Ordered, Peer, Prefix, Progress, ProposeError, QueryError, Read,
-    ReadyError, Redirect, RegroupError, RemoveMemberError, ReplayError, RestoreError, Role, Rows, SETTINGS,
-    SaveSink, Saved, Secret, Setting, Simple, SimpleMachine, SkipError, Standing, StartError, StateMachine,
-    Table, Term, Test, TransferError, TransferStatus, Tx, UpgradeError, View, Waiting, WatchError,
-    WrongMachine, kv, map, node, ordered, resp, state_machine, wait,
+    Config, ConnectError, Connector, Cursor, Database, Decided, Direction, Engine, EngineStatus, Entry,
+    EntryId, Event, Events, Fatal, FatalHook, FollowerState, FollowerStatus, FormatError, Frozen, Group,
+    GroupId, GroupStatus, Handle, Index, IsDeleted, Items, Key, KeyCount, KeyPrefix, KeyRange, Kind, Lease,
+    Level, LocalCluster, Lock, Machine, Map, MapError, Member, MemberState, MembersError, Metric,
+    MetricValue, Mib, MissingNode, NodeId, NotYet, Older, OpenError, Options, Ordered, Peer, Prefix,
+    Progress, ProposeError, QueryError, Read, Reader, ReadyError, Redirect, RegroupError, RemoveMemberError,
+    ReplayError, RestoreError, Role, Rows, SETTINGS, SaveSink, Saved, Secret, Setting, Simple, SimpleMachine,
+    SkipError, Snapshot, Standing, StartError, StateMachine, Table, Term, Test, Transaction, TransferError,
+    TransferStatus, Tx, UpgradeError, View, Waiting, WatchError, WrongMachine, kv, map, node, ordered, resp,
+    state_machine, wait,
 };

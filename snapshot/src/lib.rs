@@ -75,8 +75,8 @@ pub use machine::panics::caught;
 pub use mmap::Map;
 pub use store::saved::{Saved, Version};
 pub use store::{
-    Changes, Ends, Items, Loan, Maintenance, PARTITIONS, Partitioning, Parts, Seen, Spot, Spots, Store,
-    ValueMut,
+    Changes, Ends, Footprint, Items, Layers, Loan, Maintenance, OnMiss, PARTITIONS, Partitioning, Parts,
+    ReadSnapshot, Seen, Spot, Spots, Store, ValueMut,
 };
 pub use transfer::rate::{RateLimit, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 

@@ -15,7 +15,7 @@ use runtime::Disk;
 
 use crate::cache::blocks::Copies;
 use crate::cache::blocks::{BlockCache, Load};
-use crate::cache::open_file::OpenFile;
+use crate::cache::open_file::{OpenFile, of_items};
 use crate::cache::pager::{Bytes, Pager, Pages, Read, share_core};
 use crate::compaction::merge::Merge;
 use crate::compaction::output::SLICE_BYTES;
@@ -378,9 +378,4 @@ fn files_of(manifest: &Manifest) -> Vec<FileReference> {
 
 fn read_of(file: &File, ranges: Vec<Range<usize>>, pages: Pages) -> Read {
     Read { bytes: file.bytes().clone(), path: file.path().to_path_buf(), ranges, pages }
-}
-
-/// Adapts a machine's check of an entry to the items of a file.
-fn of_items(check: CheckEntry) -> impl FnMut(Item<'_>) -> Result<(), String> {
-    move |item| check(item.key, item.value).map_err(|error| error.to_string())
 }

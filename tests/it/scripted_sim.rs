@@ -5,7 +5,7 @@
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
-use ringraft_tests::node_sim::library::{locks, updates};
+use ringraft_tests::node_sim::library::{locks, map_transactions, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
@@ -463,6 +463,16 @@ fn a_replica_differs() {
 #[test]
 fn holders_never_overlap() {
     on_many_seeds(locks::holders_never_overlap);
+}
+
+#[test]
+fn transactions_of_a_map_are_serializable() {
+    on_many_seeds(map_transactions::transactions_are_serializable);
+}
+
+#[test]
+fn a_slow_transaction_of_a_map_gets_its_turn() {
+    on_many_seeds(map_transactions::a_slow_transaction_gets_its_turn);
 }
 
 #[test]

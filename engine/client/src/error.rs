@@ -127,7 +127,7 @@ impl QueryError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchError {
-    /// A group keeps its last 65,536 entries with changes, or 64 MiB of them.
+    /// A group keeps its last 65,536 entries with changes, or 64 MiB of them, unless a map [has another bound](crate::Map::set_history).
     /// Ask for the present revision, read what there is, and watch after that revision.
     #[error("what changed up to revision {from} is not known any more")]
     TooOld {

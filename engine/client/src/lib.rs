@@ -1,7 +1,7 @@
 //! The part of ringraft that builds on any system, as it needs no io_uring. Its items have the same paths in `ringraft` and
 //! `ringraft-embed`, which can also run a node.
 //!
-//! - A [`Map`] is an ordered key-value map with revisions, leases, locks and watches.
+//! - A [`Map`] is an ordered key-value map with transactions, snapshots, leases, locks and watches.
 //! - A [`Machine`] is a program's own commands over ordered keys, and a [`Handle`] calls it.
 //! - A [`Test`] runs either without a cluster, a disk or a real clock.
 //! - A [`Client`] gives the same handles to a program that is no member of the cluster.
@@ -36,7 +36,7 @@ pub use machine::{
     Entry, FormatError, Items, Key, KeyPrefix, KeyRange, Machine, NotYet, Older, Prefix, Read, Rows, Table,
     Tx, View,
 };
-pub use map::{Batch, Lease, Lock, Map, MapError};
+pub use map::{Batch, Cursor, Lease, Lock, Map, MapError, Reader, Snapshot, Transaction};
 pub use raft::{EntryId, GroupId, Index, Term};
 #[cfg(feature = "tls")]
 #[doc(hidden)]

@@ -61,6 +61,9 @@ pub enum AddMemberError {
     /// The id or the address cannot be one: ids begin at 1, others must be able to connect to the address.
     #[error("no node can have this id or address")]
     Impossible,
+    /// This node is that of a [`Database`](crate::Database).
+    #[error("a Database has no port for peers: start its directory with Engine::embedded first")]
+    NoPort,
     /// The engine has stopped, or its shard is dead.
     #[error("the engine has stopped")]
     Dead,

@@ -25,11 +25,11 @@ pub use ::node::observe::metrics::{Metric, MetricValue};
 pub use ::node::observe::status::{EngineStatus, GroupStatus};
 pub use ::node::options::{Kind, Mib, Options, SETTINGS, Secret, Setting};
 pub use client::{
-    Batch, COMMAND_BYTES_MAX, Client, ConnectError, Connector, Event, Events, FormatError, Group, Key,
-    KeyPrefix, KeyRange, Lease, Lock, Map, MapError, Older, ProposeError, QueryError, Read, ReplayError,
-    Rows, Table, Test, WatchError, WrongMachine, map, wait,
+    Batch, COMMAND_BYTES_MAX, Client, ConnectError, Connector, Cursor, Event, Events, FormatError, Group,
+    Key, KeyPrefix, KeyRange, Lease, Lock, Map, MapError, Older, ProposeError, QueryError, Read, Reader,
+    ReplayError, Rows, Snapshot, Table, Test, Transaction, WatchError, WrongMachine, map, wait,
 };
-pub use engine::{Builder, Engine, LocalCluster, ReadyError, Waiting};
+pub use engine::{Builder, Database, Engine, LocalCluster, OpenError, ReadyError, Waiting};
 pub use error::{AddMemberError, MembersError, RegroupError, RemoveMemberError, TransferError, UpgradeError};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

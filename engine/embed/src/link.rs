@@ -6,10 +6,12 @@ use std::time::Duration;
 use client::link::feed::Subscription;
 use client::link::hub::Hub;
 use client::link::tasks::Tasks;
-use client::link::{Link, Sending};
-use machine::call::CallAnswer;
+use client::link::{AwaitedSnapshot, Link, Sending};
+use machine::FormatError;
 use machine::call::completion::Completion;
+use machine::call::{CallAnswer, Fallback};
 use net::ranges::RangeVersion;
+use node::base::level::DATING;
 use node::directory::Directory;
 use node::request::Kind;
 use node::request::calls::Call;
@@ -24,6 +26,12 @@ pub(crate) type Hubs = Vec<Hub>;
 /// The watchers of a group. `None`: the node serves Redis.
 pub(crate) fn hub(directory: &Directory, group: GroupId) -> Option<&Hub> {
     directory.for_apps.get()?.downcast_ref::<Hubs>()?.get(group.0 as usize)
+}
+
+/// Whether this node applies the entries of a group, with the engine's own code around the machine.
+pub(crate) fn applies(directory: &Directory, group: GroupId) -> bool {
+    let is_guest = directory.table().placing.of(group).is_some_and(|holders| !holders.keeps(directory.node));
+    directory.machine.has_versions && !is_guest && directory.groups.stopped(group).is_none()
 }
 
 /// A node of this process.
@@ -65,8 +73,12 @@ impl NodeLink {
 impl Link for NodeLink {
     fn call(
         &self,
-        Sending { group, is_write, is_urgent, bytes, fallback, .. }: Sending,
+        Sending { group, is_write, is_typed, is_urgent, bytes, mut fallback }: Sending,
     ) -> Completion<CallAnswer> {
+        // The shard holds such a call until it knows the level.
+        if (is_typed || self.directory.machine.has_versions) && self.directory.lacks_level_for(&bytes) {
+            fallback = Some(Arc::new(Fallback::new(Err(FormatError::new(DATING.what)))));
+        }
         self.ask_with(group, if is_write { Kind::Write } else { Kind::Read }, bytes, |call| Call {
             fallback,
             is_urgent,
@@ -77,6 +89,16 @@ impl Link for NodeLink {
 
     fn subscribe(&self, group: GroupId, prefix: &[u8]) -> Subscription {
         hub(&self.directory, group).cloned().unwrap_or_default().subscribe(prefix)
+    }
+
+    fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
+        let directory = &self.directory;
+        let demand = directory.machine.snapshots(group).filter(|_| applies(directory, group))?.demand();
+        let directory = Arc::clone(directory);
+        Some(Box::new(move |revision| {
+            let wake = || directory.shard(directory.placement.shard_of(group)).calls.wake();
+            directory.allows(&DATING).ok().map(|()| demand.at_least(revision, wake))
+        }))
     }
 
     fn wants_fallback(&self) -> bool {

@@ -4,6 +4,7 @@ use raft::EntryId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::call::changes::Past;
 use crate::format::{Format, FormatError};
 use crate::state::{NotYet, Tx, View};
 
@@ -20,6 +21,9 @@ pub trait Machine: 'static {
     /// The prefix of the keys that watches see, the same in all versions. Their changes are stored a second time, as history;
     /// `None` saves that work.
     const WATCHED: Option<&'static [u8]> = Some(b"");
+    /// Whether the engine [dates](crate::Dating) the watched keys. Only the map has that.
+    #[doc(hidden)]
+    const IS_DATED: bool = false;
 
     /// The type of commands. A command that the version in force cannot read is refused before it enters the log.
     type Command: Serialize + DeserializeOwned;
@@ -65,6 +69,23 @@ pub trait Machine: 'static {
     fn only_removes(command: &Self::Command) -> bool {
         let _ = command;
         false
+    }
+
+    /// Whether a command is of feature level 4.
+    #[doc(hidden)]
+    fn needs_dating(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Takes the place of [`Machine::query`] once the keys are dated.
+    #[doc(hidden)]
+    fn query_dated(
+        &self,
+        query: Self::Query,
+        view: &View<'_>,
+        _past: &Past<'_>,
+    ) -> Result<Self::Answer, NotYet> {
+        self.query(query, view)
     }
 }
 

@@ -21,7 +21,23 @@ pub mod format_spec {}
 
 pub use definition::{Entry, Machine, Older};
 pub use format::FormatError;
+#[doc(hidden)]
+pub use state::{DatedWrites, Dating, MISSING, Revisions, Span, UNDATED};
 pub use state::{
     Ends, Items, KEY_BYTES_MAX, Key, KeyPrefix, KeyRange, Keys, NotYet, Prefix, Read, Rows, TIMER_BYTES_MAX,
     Table, Tx, VALUE_BYTES_MAX, View, Walk, Writes,
 };
+
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub use runtime::mutant;
+
+/// Whether the mutant runner has injected this bug. No other build has any.
+#[cfg(not(feature = "mutants"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! mutant {
+    ($name:literal) => {
+        $name.is_empty()
+    };
+}

@@ -59,7 +59,7 @@ fn a_watch_hears_of_every_key_that_changes() {
     assert!(map.commit(many.put("many/7", "again")).wait().unwrap());
     let changes = map.watch("many/", 0).changes().wait().unwrap();
     assert_eq!(changes.len(), 100_000, "each key once, and a batch whole");
-    assert_eq!(changes[7], (b"many/7".to_vec(), Some(b"again".to_vec())));
+    assert!(changes.contains(&(b"many/7".to_vec(), Some(b"again".to_vec()))));
     cluster.shutdown().unwrap();
 }
 

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use crate::cache::lookups::{Lookups, ROUND_BYTES_MAX};
@@ -18,6 +19,9 @@ use crate::format::name::SnapshotName;
 
 /// A missing index brings along the indexes of other files of its group, up to this size: a lookup asks one file after the other.
 const FURTHER_INDEX_BYTES_MAX: usize = 4 << 20;
+
+/// Between two reviews, other threads may exceed the limit by one part in this many.
+const READERS_PARTS: u64 = 16;
 
 type Ranges = Vec<Range<usize>>;
 
@@ -112,6 +116,22 @@ impl BlockCache {
         self.lookups.set_cache_bytes(bytes);
         if self.bytes_max.replace(bytes) > bytes && self.bytes() > bytes {
             self.make_room(0);
+        }
+    }
+
+    /// Evicts as much as the readers of snapshots have loaded, and takes over the damage that they have met.
+    pub fn review_readers(&self) {
+        let readers = self.lookups.readers();
+        if readers.asked_bytes.swap(0, Relaxed) > 0 && !self.has_room(0) {
+            // No load of the shard may follow, so the system is left to take these pages back.
+            let earlier = self.evicted.take();
+            self.make_room(0);
+            self.evicted.replace(earlier);
+        }
+        let room = self.bytes_max().saturating_sub(self.held_bytes.get());
+        readers.granted_bytes.store(room.saturating_add(self.bytes_max() / READERS_PARTS), Relaxed);
+        if let Some(error) = readers.damage.try_lock().ok().and_then(|mut damage| damage.take()) {
+            self.lookups.found_damage(error);
         }
     }
 

@@ -1,11 +1,12 @@
 //! How the machines of a shard look into their files, and what they missed there.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::panic::{set_hook, take_hook};
 use std::rc::Rc;
 use std::sync::{Arc, Once, Weak};
 
 use super::open_file::{Miss, OpenFile};
+use super::readers::Readers;
 use crate::error::SnapshotError;
 use crate::file::reader::{Access, Section};
 use crate::format::file::BLOCK_BYTES;
@@ -65,6 +66,7 @@ struct Inner {
     wanted: RefCell<Vec<(Weak<OpenFile>, usize)>>,
     wanted_bytes: Cell<u64>,
     damage: RefCell<Option<SnapshotError>>,
+    readers: OnceCell<Arc<Readers>>,
 }
 
 thread_local! {
@@ -97,6 +99,10 @@ impl Lookups {
 
     pub(super) fn set_cache_bytes(&self, bytes: u64) {
         self.0.request_bytes_max.set(REQUEST_BYTES_MAX.min(bytes / 2));
+    }
+
+    pub(crate) fn readers(&self) -> &Arc<Readers> {
+        self.0.readers.get_or_init(Arc::default)
     }
 
     pub(crate) fn count(&self, has_missed: bool) {

@@ -7,5 +7,6 @@ pub(crate) mod blocks;
 pub(crate) mod lookups;
 pub(crate) mod open_file;
 pub(crate) mod pager;
+pub(crate) mod readers;
 #[cfg(any(test, feature = "simulation"))]
 mod simulated;

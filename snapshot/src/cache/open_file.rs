@@ -7,6 +7,7 @@ use raft::Index;
 
 use super::pager::Bytes;
 use crate::error::SnapshotError;
+use crate::file::block::Item;
 use crate::file::places::COPY_WEIGHT;
 use crate::file::reader::{Section, SortedFile};
 use crate::folder::Guard;
@@ -83,4 +84,9 @@ impl Miss {
             error => Miss::Damaged(error),
         }
     }
+}
+
+/// Adapts a machine's check of an entry to the items of a file.
+pub(crate) fn of_items(check: CheckEntry) -> impl FnMut(Item<'_>) -> Result<(), String> {
+    move |item| check(item.key, item.value).map_err(|error| error.to_string())
 }

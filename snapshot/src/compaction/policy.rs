@@ -163,7 +163,7 @@ impl Merges {
 }
 
 /// The tier that begins with a run: none of its runs is over twice as large as all before it, or most of the tier.
-fn tier_from(sizes: &[u64], start: usize) -> Option<Range<usize>> {
+pub(crate) fn tier_from(sizes: &[u64], start: usize) -> Option<Range<usize>> {
     let (mut largest, mut sum, mut end) = (sizes[start], 0, start);
     while let Some(size) = sizes.get(end).filter(|size| **size / 2 <= largest || **size <= sum / 2) {
         (largest, sum, end) = (largest.max(*size), sum + size, end + 1);

@@ -6,6 +6,7 @@ use super::image::Image;
 use super::layers::{Immutable, Store};
 use super::memtable::Sought;
 use super::saved::Saved;
+use super::sealed::Sealed;
 use crate::compaction::policy::OLDEST_PARTS;
 use crate::format::tombstones::{RangeTombstones, is_deleted};
 use crate::machine::frozen::{Frozen, Progress};
@@ -87,11 +88,12 @@ impl Store {
         self.settle();
         assert!(self.immutable.is_none(), "a second image was asked for before the first was dropped");
         self.is_fresh = false;
+        // With sealed tables the immutable memtable is empty, and only keeps the facts of the flush.
+        let sealed = self.seal().map(|(sealed, _)| sealed.begin_flush());
         let table = Arc::new(self.memtable.take());
         let (is_whole, has_tombstones) =
             (std::mem::take(&mut self.is_whole), std::mem::take(&mut self.has_tombstones));
-        let (tombstones, bytes) =
-            (Arc::new(self.rows.tombstones.clone()), table.saved_bytes() + self.reclaimed_bytes());
+        let tombstones = Arc::new(self.rows.tombstones.clone());
         let hidden_bytes = std::mem::take(&mut self.hidden_bytes);
         let index = tombstones.newest();
         self.flushing_ranges = Some(Arc::clone(&tombstones));
@@ -104,7 +106,10 @@ impl Store {
             is_kept: None,
             spared_slices: 0,
         });
-        Box::new(Image::new(table, tombstones, bytes, is_whole))
+        let tables = sealed.unwrap_or_else(|| vec![Sealed { table, index }]);
+        let bytes =
+            tables.iter().map(|sealed| sealed.table.saved_bytes()).sum::<u64>() + self.reclaimed_bytes();
+        Box::new(Image::new(tables, tombstones, bytes, is_whole))
     }
 
     /// About how many bytes of the checkpoint's files were deleted or replaced since the last flush began.
@@ -127,11 +132,13 @@ impl Store {
 
     /// Whether it reads from files: when it is fresh, and when the flush under way makes more rows than fit.
     pub fn wants_files(&self) -> bool {
-        self.immutable.as_ref().is_none_or(|immutable| self.rows.outgrows(immutable.table.bytes()))
+        self.sealed.is_some()
+            || self.immutable.as_ref().is_none_or(|immutable| self.rows.outgrows(immutable.table.bytes()))
     }
 
     /// The flush has ended: it is the checkpoint now, or it failed.
     pub fn flushed(&mut self, is_kept: bool) {
+        self.sealed.iter_mut().filter(|_| !is_kept).for_each(|sealed| sealed.flushing = 0);
         if let Some(ranges) = self.flushing_ranges.take().filter(|_| is_kept) {
             self.saved_ranges = ranges;
         }
@@ -147,6 +154,7 @@ impl Store {
     /// meanwhile has no use for them.
     pub fn replace_files(&mut self, files: Saved) {
         if !self.is_whole {
+            self.sealed.iter_mut().for_each(|sealed| sealed.retire_flushed());
             self.prune_tombstones(&files);
             if self.wants_files() {
                 self.rows.set_files(files, self.rows.files.is_none());
@@ -167,6 +175,7 @@ impl Store {
     pub fn forget_checkpoint(&mut self) {
         self.settle();
         self.rows.fill_whole(&self.hashes);
+        self.lower_sealed();
         while !self.memtable.is_empty() {
             self.memtable.pop_segment().into_iter().for_each(|(spot, item)| self.rows.lower(spot, item));
         }
@@ -176,7 +185,8 @@ impl Store {
 
     /// What [`maintain`](Self::maintain) has to do.
     pub fn maintenance(&self) -> Maintenance {
-        let is_unread = self.cleared.as_ref().is_some_and(|table| Arc::strong_count(table) == 1);
+        let is_unread = self.cleared.as_ref().is_some_and(|table| Arc::strong_count(table) == 1)
+            || self.sealed.as_ref().is_some_and(|sealed| sealed.has_garbage());
         if is_unread || !self.garbage.is_empty() || self.can_move() || self.rows.is_too_large() {
             Maintenance::Due
         } else if self.rows.is_filling() {
@@ -192,6 +202,7 @@ impl Store {
             self.garbage.extend(table.take_all());
             self.cleared = None;
         }
+        self.sealed.iter_mut().for_each(|sealed| sealed.collect(&mut self.garbage));
         if let Some(segment) = self.garbage.pop() {
             drop(segment);
         } else if let Some(Immutable { spared_slices: spared @ 1.., .. }) = &mut self.immutable {

@@ -3,7 +3,9 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::memtable::{Memtable, TOUCHED_MAX};
+use super::memtable::TOUCHED_MAX;
+use super::sealed::Sealed;
+use super::walk::{Items, Source, Way};
 use crate::format::tombstones::{DELETED, RangeTombstones, is_deleted};
 use crate::machine::frozen::{Frozen, IsDeleted, Progress, SaveSink};
 
@@ -12,7 +14,10 @@ const PART_BYTES_MAX: usize = 64 * 1024;
 
 /// An immutable memtable, and how far it is written.
 pub(super) struct Image {
-    table: Arc<Memtable>,
+    /// The memtable, or the sealed ones that stand for it.
+    tables: Arc<[Sealed]>,
+    /// It is one table, of which no range is deleted.
+    is_plain: bool,
     tombstones: Arc<RangeTombstones>,
     /// What it weighs in the plan of a compaction.
     bytes: u64,
@@ -26,12 +31,54 @@ pub(super) struct Image {
 
 impl Image {
     pub(super) fn new(
-        table: Arc<Memtable>,
+        tables: Vec<Sealed>,
         tombstones: Arc<RangeTombstones>,
         bytes: u64,
         is_whole: bool,
     ) -> Image {
-        Image { table, tombstones, bytes, is_whole, key: None, offset: None }
+        let is_plain = matches!(&tables[..], [only] if only.index >= tombstones.newest());
+        Image { tables: tables.into(), is_plain, tombstones, bytes, is_whole, key: None, offset: None }
+    }
+
+    fn write_items<'t>(
+        &mut self,
+        items: impl Iterator<Item = (&'t [u8], Option<&'t [u8]>)>,
+        sink: &mut dyn SaveSink,
+        budget_bytes: usize,
+    ) -> Progress {
+        let (mut left, mut last) = (budget_bytes.max(1), None);
+        for (key, value) in items {
+            if left == 0 {
+                self.key = last.map(<[u8]>::to_vec);
+                return Progress::More;
+            }
+            last = Some(key);
+            let written = match value {
+                None if self.is_whole || runtime::mutant!("store.flush_forgets_tombstones") => 1,
+                None => {
+                    sink.entry(key, DELETED);
+                    key.len() + DELETED.len()
+                }
+                Some(value) if value.len() <= PART_BYTES_MAX => {
+                    sink.entry(key, value);
+                    key.len() + value.len()
+                }
+                Some(value) => {
+                    let mut offset = self.offset.take().unwrap_or_else(|| {
+                        sink.begin(key, value.len());
+                        0
+                    });
+                    let (written, is_done) = write_parts(value, &mut offset, sink, left);
+                    if !is_done {
+                        (self.key, self.offset) = (Some(key.to_vec()), Some(offset));
+                        return Progress::More;
+                    }
+                    written
+                }
+            };
+            left = left.saturating_sub(written);
+        }
+        Progress::Done
     }
 }
 
@@ -55,52 +102,38 @@ fn write_parts(
 
 impl Frozen for Image {
     fn write(&mut self, sink: &mut dyn SaveSink, budget_bytes: usize) -> Progress {
-        let table = Arc::clone(&self.table);
-        let mut left = budget_bytes.max(1);
+        let (tables, tombstones) = (Arc::clone(&self.tables), Arc::clone(&self.tombstones));
         let from = match (&self.key, self.offset) {
             (None, _) => Bound::Unbounded,
             (Some(key), Some(_)) => Bound::Included(key.as_slice()),
             (Some(key), None) => Bound::Excluded(key.as_slice()),
         };
-        let mut last = None;
-        let mut items = table.walk(from, Bound::Unbounded, false);
+        if !self.is_plain {
+            let hiding = (!runtime::mutant!("sealed.flush_keeps_deleted_range")).then_some(&*tombstones);
+            let items = Items::new(
+                Source::of_sealed(&tables),
+                (from, Bound::Unbounded),
+                Way::of(false),
+                [hiding, None],
+                None,
+            );
+            let items = items.entries().map_while(Result::ok);
+            return self.write_items(
+                items.map(|(key, value)| (key, (!is_deleted(value)).then_some(value))),
+                sink,
+                budget_bytes,
+            );
+        }
+        let mut items = tables[0].table.walk(from, Bound::Unbounded, false);
         // Another core may have sorted them, so they are fetched some at a time.
-        let mut counts = (0..TOUCHED_MAX).cycle();
-        while let Some(item) = items.next() {
-            if counts.next() == Some(0) {
+        let items = (0..TOUCHED_MAX).cycle().map_while(|count| {
+            let item = items.next()?;
+            if count == 0 {
                 items.touch();
             }
-            if left == 0 {
-                self.key = last.map(<[u8]>::to_vec);
-                return Progress::More;
-            }
-            last = Some(item.key());
-            let written = match item.value() {
-                None if self.is_whole || runtime::mutant!("store.flush_forgets_tombstones") => 1,
-                None => {
-                    sink.entry(item.key(), DELETED);
-                    item.key().len() + DELETED.len()
-                }
-                Some(value) if value.len() <= PART_BYTES_MAX => {
-                    sink.entry(item.key(), value);
-                    item.key().len() + value.len()
-                }
-                Some(value) => {
-                    let mut offset = self.offset.take().unwrap_or_else(|| {
-                        sink.begin(item.key(), value.len());
-                        0
-                    });
-                    let (written, is_done) = write_parts(value, &mut offset, sink, left);
-                    if !is_done {
-                        (self.key, self.offset) = (Some(item.key().to_vec()), Some(offset));
-                        return Progress::More;
-                    }
-                    written
-                }
-            };
-            left = left.saturating_sub(written);
-        }
-        Progress::Done
+            Some((item.key(), item.value()))
+        });
+        self.write_items(items, sink, budget_bytes)
     }
 
     fn changes(&self) -> Option<IsDeleted> {

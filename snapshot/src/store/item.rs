@@ -106,6 +106,12 @@ impl Item {
         self.mark(COVERS, true);
     }
 
+    /// Becomes a newer item of its key. The layers below it stay the same.
+    pub(super) fn replace(&mut self, mut newer: Item) {
+        newer.mark(COVERS, self.covers());
+        *self = newer;
+    }
+
     /// What the key and the value take.
     #[inline]
     pub(super) fn len(&self) -> usize {

@@ -12,6 +12,7 @@ use super::item::{Item, Parts, ValueMut};
 use super::memtable::{Memtable, Partitioning, Sought, Spot, Spots};
 use super::rows::Rows;
 use super::saved::Saved;
+use super::sealed::{self, Sealed, SealedTables};
 use super::segment::Segment;
 use super::walk::Way;
 use super::walk::{Ends, Items, Source};
@@ -24,7 +25,7 @@ use crate::format::tombstones::{RangeTombstones, Span};
 /// Where a command under way stands among the layers: above all entries.
 pub(super) const UNCOMMITTED: Index = Index(u64::MAX);
 /// Where the memtable and the rows stand. Deleted ranges are taken out of them at once.
-const CURRENT: Index = Index(u64::MAX - 1);
+pub(super) const CURRENT: Index = Index(u64::MAX - 1);
 
 /// [`Store::for_each`] lets its blocks go after this many bytes.
 const VISITED_BYTES_MAX: usize = 2 << 20;
@@ -39,6 +40,8 @@ pub struct Store {
     /// See [`Terms::apart`](crate::Terms::apart).
     apart: Range<u8>,
     pub(super) memtable: Memtable,
+    /// `None`: it gives no read snapshots.
+    pub(super) sealed: Option<Box<SealedTables>>,
     pub(super) immutable: Option<Immutable>,
     pub(super) rows: Rows,
     /// No checkpoint counts, so the next image is the whole state. `rows` is empty then.
@@ -85,6 +88,7 @@ impl Store {
             },
             apart: 0..0,
             memtable: Memtable::default(),
+            sealed: None,
             immutable: None,
             rows: Rows::new(rows_bytes_max),
             is_whole: true,
@@ -134,9 +138,23 @@ impl Store {
         }
     }
 
-    /// The item of a key in the immutable memtable.
+    pub(super) fn sealed_tables(&self) -> &[Sealed] {
+        self.sealed.as_ref().map_or(&[], |sealed| &sealed.tables)
+    }
+
+    /// The item of a key in a sealed memtable, and whether a flush has that table.
+    #[inline(never)]
+    fn find_sealed(&self, sought: &Sought<'_>) -> Option<(&Item, bool)> {
+        let SealedTables { tables, flushing, .. } = self.sealed.as_deref()?;
+        sealed::find(tables, &self.rows.tombstones, sought).map(|(at, item)| (item, at < *flushing))
+    }
+
+    /// The item of a key in the immutable memtable, or in a sealed one.
     #[inline]
     fn frozen(&self, sought: &Sought<'_>) -> Option<&Item> {
+        if self.sealed.is_some() {
+            return self.find_sealed(sought).map(|(item, _)| item);
+        }
         let immutable = self.immutable.as_ref()?;
         immutable
             .table
@@ -171,7 +189,10 @@ impl Store {
             (look(before), hidden)
         };
         let (mut item, (seen, hidden)) = if let Some(frozen) = self.frozen(sought) {
-            (sought.item(value), look(Ok(frozen.value())))
+            let (seen, hidden) = look(Ok(frozen.value()));
+            let is_never_saved =
+                self.sealed.is_some() && matches!(self.find_sealed(sought), Some((_, false)));
+            (sought.item(value), (seen, if is_never_saved { Some(0) } else { hidden }))
         } else if let Some(mut row) = self.rows.table.remove(sought) {
             let seen = look(Ok(row.value()));
             row.set(value);
@@ -211,6 +232,7 @@ impl Store {
         self.garbage.extend(self.rows.table.take_span(span));
         self.hidden_bytes += self.rows.visible_bytes(span).max(rows_bytes - self.rows.table.saved_bytes());
         self.rows.tombstones.add(span, index);
+        self.sealed.iter_mut().for_each(|sealed| sealed.tombstones = None);
     }
 
     /// Changes the value of a key that exists, in its place. One that lies lower is copied up first.
@@ -241,7 +263,7 @@ impl Store {
     /// The key and value that stand `count` places behind the first from a key on, if the memtable alone has all of these. It reads none
     /// of the items between. `None`: only a [walk](Self::range) can tell.
     pub fn nth_unflushed(&self, from: &[u8], count: usize) -> Option<(&[u8], &[u8])> {
-        if self.rows.files.is_some() || self.immutable.is_some() {
+        if self.rows.files.is_some() || self.immutable.is_some() || self.sealed.is_some() {
             return None;
         }
         let item = self.memtable.nth(from, count)?;
@@ -281,7 +303,13 @@ impl Store {
         let in_files = files.into_iter().flat_map(|files| files.sources(files.lookups.access()));
         let (tombstones, lookups) =
             ([Some(&self.rows.tombstones), tombstones], files.map(|files| &files.lookups));
-        Items::new(in_memory.into_iter().flatten().chain(in_files), ends, way, tombstones, lookups)
+        Items::new(
+            in_memory.into_iter().flatten().chain(Source::of_sealed(self.sealed_tables())).chain(in_files),
+            ends,
+            way,
+            tombstones,
+            lookups,
+        )
     }
 
     /// The keys of a range, ascending, each with the front of its value. Of long values in compressed files it reads no more.
@@ -367,6 +395,7 @@ impl Store {
 
     /// Deletes every key, and lets go of the files. Memory is freed later.
     pub fn clear(&mut self) {
+        self.sealed.iter_mut().for_each(|sealed| **sealed = SealedTables::default());
         self.hidden_bytes = 0;
         self.garbage.extend(self.memtable.take_all());
         self.garbage.extend(self.rows.clear().take_all());
@@ -379,12 +408,15 @@ impl Store {
         let frozen = self.immutable.iter().map(|immutable| &immutable.table).chain(&self.cleared);
         let others: u64 =
             frozen.map(|table| table.bytes()).chain(self.garbage.iter().map(Segment::bytes)).sum();
-        self.memtable.bytes() + self.rows.table.bytes() + others
+        self.memtable.bytes()
+            + self.rows.table.bytes()
+            + others
+            + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes_from(0))
     }
 
     /// The memory of the changes since the last flush began.
     pub fn memtable_bytes(&self) -> u64 {
-        self.memtable.bytes()
+        self.memtable.bytes() + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes_from(sealed.flushing))
     }
 }
 

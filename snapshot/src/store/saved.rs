@@ -36,7 +36,7 @@ pub(super) type Found<'a> = Option<(&'a [u8], Index)>;
 /// hears of that.
 #[derive(Clone, Debug)]
 pub struct Saved {
-    version: Arc<Version>,
+    pub(super) version: Arc<Version>,
     pub(super) lookups: Lookups,
     pins: Pins,
 }
@@ -56,6 +56,34 @@ impl Version {
     /// A reader for the calling thread, which loads missing blocks itself.
     pub fn reader(self: Arc<Version>) -> Saved {
         Saved { version: self, lookups: Lookups::default(), pins: Pins::default() }
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<OpenFile>> {
+        self.runs.iter().flatten()
+    }
+
+    pub(super) fn sources<'a>(&'a self, reader: Reader<'a>) -> impl Iterator<Item = (Source<'a>, Index)> {
+        self.runs.iter().map(move |run| (Source::Run(run, reader), run[0].index()))
+    }
+
+    pub(super) fn search<'a>(&'a self, key: &[u8], reader: Reader<'a>) -> Result<Found<'a>, Miss> {
+        for (number, run) in (1..).zip(&self.runs) {
+            let (prefixes, wanted) = (&self.prefixes[number - 1][1..], prefix(key));
+            let (below, to) = (
+                prefixes.partition_point(|first| *first < wanted),
+                prefixes.partition_point(|first| *first <= wanted),
+            );
+            let open = &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)];
+            let found = match number == self.runs.len() {
+                true => open.file.get_by(key, reader),
+                false if runtime::mutant!("store.reads_oldest_file") => continue,
+                false => open.file.get_filtered_by(key, reader),
+            };
+            if let Some(value) = found.map_err(|error| Miss::of(error, open))? {
+                return Ok(Some((value, open.index())));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -79,7 +107,7 @@ impl Saved {
 
     /// Newest first.
     pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<OpenFile>> {
-        self.version.runs.iter().flatten()
+        self.version.files()
     }
 
     /// Its files, for another thread.
@@ -163,24 +191,7 @@ impl Saved {
     }
 
     fn search(&self, key: &[u8], access: Access) -> Result<Found<'_>, Miss> {
-        let reader = Reader { access, pins: &self.pins };
-        for (number, run) in (1..).zip(&self.version.runs) {
-            let (prefixes, wanted) = (&self.version.prefixes[number - 1][1..], prefix(key));
-            let (below, to) = (
-                prefixes.partition_point(|first| *first < wanted),
-                prefixes.partition_point(|first| *first <= wanted),
-            );
-            let open = &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)];
-            let found = match number == self.version.runs.len() {
-                true => open.file.get_by(key, reader),
-                false if runtime::mutant!("store.reads_oldest_file") => continue,
-                false => open.file.get_filtered_by(key, reader),
-            };
-            if let Some(value) = found.map_err(|error| Miss::of(error, open))? {
-                return Ok(Some((value, open.index())));
-            }
-        }
-        Ok(None)
+        self.version.search(key, Reader { access, pins: &self.pins })
     }
 
     /// Whether no lookup misses.
@@ -208,10 +219,7 @@ impl Saved {
 
     /// The files as layers of a walk.
     pub(super) fn sources(&self, access: Access) -> impl Iterator<Item = (Source<'_>, Index)> {
-        self.version
-            .runs
-            .iter()
-            .map(move |run| (Source::Run(run, Reader { access, pins: &self.pins }), run[0].index()))
+        self.version.sources(Reader { access, pins: &self.pins })
     }
 
     /// Says whether what was looked at last was not all in memory. Does not keep the files. Of tests.

@@ -131,6 +131,11 @@ impl Segment {
         self.slots[usize::from(slot)].as_ref().expect("index and order name slots in use")
     }
 
+    /// The first item from a slot on. `slot` moves behind it.
+    pub(super) fn next_unsorted(&self, slot: &mut usize) -> Option<&Item> {
+        self.slots[*slot..].iter().inspect(|_| *slot += 1).flatten().next()
+    }
+
     #[inline]
     fn wrapped(&self, at: usize) -> usize {
         at & (self.index.len() - 1)
@@ -257,7 +262,10 @@ impl Segment {
             });
             Order { slots, changes: AtomicU16::new(0) }
         });
-        order.changes.store(0, Relaxed);
+        // Threads that share it would contend for a write.
+        if order.changes.load(Relaxed) > 0 {
+            order.changes.store(0, Relaxed);
+        }
         &order.slots
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use raft::Index;
 
 use super::memtable::{self, Memtable};
+use super::sealed::Sealed;
 use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
 use crate::cache::pager::Bytes;
@@ -69,6 +70,11 @@ enum Cursor<'a> {
 }
 
 impl<'a> Source<'a> {
+    /// Sealed memtables as the layers of a walk.
+    pub(super) fn of_sealed(tables: &'a [Sealed]) -> impl Iterator<Item = (Source<'a>, Index)> {
+        tables.iter().rev().map(|sealed| (Source::Memtable(&sealed.table), sealed.index))
+    }
+
     /// The further files of a run, each with the key at which a walk enters it.
     fn next_files(&self, way: Way) -> impl Iterator<Item = (&'a [u8], Index)> + use<'a> {
         let run = if let Source::Run(run, _) = *self { run } else { &[] };
@@ -228,14 +234,14 @@ pub struct Items<'a> {
     course: Course<'a>,
     lookups: Option<&'a Lookups>,
     /// A block of each file that cannot go on: one round loads them all.
-    misses: Vec<Miss>,
+    pub(super) misses: Vec<Miss>,
     passed_bytes: usize,
     /// The last value came from a key block.
     was_brief: bool,
 }
 
 impl<'a> Items<'a> {
-    /// A walk through `sources`, the newest first, each with the entry that it stands at. Misses are told to `lookups`.
+    /// A walk through `sources`, the newest first, each with the entry that it stands at. Misses are told to `lookups`, or else kept.
     pub(super) fn new(
         sources: impl Iterator<Item = (Source<'a>, Index)>,
         (from, to): Ends<'_>,
@@ -260,13 +266,17 @@ impl<'a> Items<'a> {
     }
 
     /// The next key, also a deleted one.
-    fn next_entry(&mut self) -> Option<Result<Pair<'a>, NotYet>> {
+    pub(super) fn next_entry(&mut self) -> Option<Result<Pair<'a>, NotYet>> {
         if !self.misses.is_empty() {
             self.layers.clear();
-            let misses = std::mem::take(&mut self.misses);
+
             let Some(lookups) = self.lookups else { return Some(Err(NotYet)) };
             return lookups
-                .walk_missed(misses, self.passed_bytes, self.course.way == Way::Down)
+                .walk_missed(
+                    std::mem::take(&mut self.misses),
+                    self.passed_bytes,
+                    self.course.way == Way::Down,
+                )
                 .err()
                 .map(Err);
         }

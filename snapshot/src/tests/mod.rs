@@ -12,6 +12,7 @@ mod folder;
 mod golden;
 mod group;
 mod merge;
+mod read_snapshots;
 mod real_disk;
 mod store;
 mod threads;

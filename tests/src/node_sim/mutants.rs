@@ -6,7 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::library::{locks, updates};
+use super::library::{locks, map_transactions, updates};
 use super::run::{BUNDLED_FROM, MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts,
@@ -211,6 +211,16 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("machine.not_compared", "a node does not compare its machine with the cluster's"),
     ("machine.difference_unnamed", "a replica with other writes does not say so"),
     ("machine.gap_untold", "a watch misses the changes that a snapshot has brought"),
+    ("map.write_skew", "a transaction commits though a key that it has read was put"),
+    ("map.deleted_key_unnoticed", "a transaction commits though a key that it has read was deleted"),
+    ("map.phantom", "a transaction commits though a range that it has read has a new key"),
+    ("map.shrunk_range_unnoticed", "a transaction commits though a range that it has read has lost a key"),
+    ("map.own_puts_unseen", "a transaction's scan lacks the keys that it has put"),
+    ("map.snapshot_not_awaited", "a follower gives a snapshot before it has the leader's revision"),
+    ("map.leader_reads_present", "a leader reads its present keys for a snapshot"),
+    ("sealed.merge_keeps_deleted_range", "a merge of sealed memtables brings a deleted range back"),
+    ("sealed.flush_keeps_deleted_range", "a flush of sealed memtables brings a deleted range back"),
+    ("map.reservation_ignored", "a transaction changes what an older one has reserved"),
     ("range.not_compared", "a leader takes a request that was planned for an earlier range"),
     (
         "range.unlocked_before_apply",
@@ -431,6 +441,16 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.not_compared", updates::an_old_program_joins),
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
+    ("map.write_skew", map_transactions::transactions_are_serializable),
+    ("map.deleted_key_unnoticed", map_transactions::transactions_are_serializable),
+    ("map.phantom", map_transactions::transactions_are_serializable),
+    ("map.shrunk_range_unnoticed", map_transactions::transactions_are_serializable),
+    ("map.own_puts_unseen", map_transactions::transactions_are_serializable),
+    ("map.snapshot_not_awaited", map_transactions::transactions_are_serializable),
+    ("map.leader_reads_present", map_transactions::transactions_are_serializable),
+    ("sealed.merge_keeps_deleted_range", map_transactions::transactions_are_serializable),
+    ("sealed.flush_keeps_deleted_range", map_transactions::transactions_are_serializable),
+    ("map.reservation_ignored", map_transactions::a_slow_transaction_gets_its_turn),
     ("range.later_command_overtakes", moving_scripts::the_commands_on_a_key_keep_their_order_through_a_move),
     ("rollback.end_not_compared", wrong_disk_scripts::an_older_log_does_not_vote),
     ("rollback.forgotten_at_restart", wrong_disk_scripts::an_older_log_confirms_no_deposed_leader),

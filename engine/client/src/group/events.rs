@@ -20,7 +20,7 @@ use crate::link::lock;
 pub struct Event {
     /// The entry's revision. Another watch can go on after it.
     pub revision: u64,
-    /// The ranges that were deleted first, each from a key up to and without another. `None`: all keys that follow. A map has none.
+    /// The ranges that were deleted first, each from a key up to and without another. `None`: all keys that follow. The watch of a map has none.
     pub cleared: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Keys in their order, each with the value that the entry gave it. `None`: it is deleted.
     pub changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use futures_util::TryFutureExt;
 use machine::call::changes::HistoryPage;
+use machine::call::reading::SnapshotQuery;
 use machine::call::reply::{self, NoValue};
 use machine::call::request::{self, ID_BYTES_MAX};
-use machine::call::{CallAnswer, Fallback};
+use machine::call::{CallAnswer, Fallback, Outcome};
 use machine::format::Format;
 use machine::{FormatError, Machine};
 use serde::Serialize;
@@ -130,6 +131,15 @@ impl<M: Machine> Handle<M> {
         id: Option<&[u8]>,
         command: &M::Command,
     ) -> impl Future<Output = Result<(u64, M::Reply), ProposeError>> + Send + use<M> {
+        self.write_as(id, command)
+    }
+
+    /// The same with another type of reply.
+    pub(crate) fn write_as<R: DeserializeOwned>(
+        &self,
+        id: Option<&[u8]>,
+        command: &M::Command,
+    ) -> impl Future<Output = Result<(u64, R), ProposeError>> + Send + use<M, R> {
         let sent = encode_with_id::<M>(id, command).map(|bytes| {
             self.send(true, bytes, || match id {
                 Some(_) => Err(FormatError::new("a command with an id")),
@@ -178,6 +188,22 @@ impl<M: Machine> Handle<M> {
                 HistoryPage::decode(page)
                     .ok_or_else(|| QueryError::Answer(FormatError::new("it is cut off")))?,
             ))
+        }
+    }
+
+    /// Asks the leader about a read snapshot, and gives the group's revision with the answer. `None`: the feature level is too low.
+    pub(crate) fn ask_snapshot<R: DeserializeOwned>(
+        &self,
+        query: &SnapshotQuery,
+    ) -> impl Future<Output = Result<Option<(u64, R)>, QueryError>> + Send + use<M, R> {
+        let sent = self.send(false, request::snapshot::<M>(query), || Err(FormatError::new("snapshots")));
+        async move {
+            match sent.await {
+                Err(_) | Ok((_, Some((Outcome::NotKnown, _)))) => Ok(None),
+                Ok((format, answer)) => {
+                    reply::decode(format, &query_result(answer)?).map(Some).map_err(no_answer)
+                }
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use raft::GroupId;
 use crate::error::{ProposeError, QueryError};
 use crate::link::feed::Subscription;
 use crate::link::tasks::Tasks;
-use crate::link::{Link, Sending};
+use crate::link::{AwaitedSnapshot, Link, Sending};
 
 /// The largest command, in bytes: what one entry holds.
 pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
@@ -31,6 +31,7 @@ pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 pub struct Group {
     id: GroupId,
     link: Arc<dyn Link>,
+    uses_replica: bool,
 }
 
 impl std::fmt::Debug for Group {
@@ -42,7 +43,13 @@ impl std::fmt::Debug for Group {
 impl Group {
     #[doc(hidden)]
     pub fn new(id: GroupId, link: Arc<dyn Link>) -> Group {
-        Group { id, link }
+        Group { id, link, uses_replica: true }
+    }
+
+    /// A handle whose snapshots the leader holds, as a client's are. It is for the simulator, which has no clients.
+    #[doc(hidden)]
+    pub fn without_replica(self) -> Group {
+        Group { uses_replica: false, ..self }
     }
 
     /// This group's number.
@@ -111,6 +118,10 @@ impl Group {
 
     pub(crate) fn subscribe(&self, prefix: &[u8]) -> Subscription {
         self.link.subscribe(self.id, prefix)
+    }
+
+    pub(crate) fn demand_snapshot(&self) -> Option<AwaitedSnapshot> {
+        self.uses_replica.then(|| self.link.demand_snapshot(self.id)).flatten()
     }
 
     pub(crate) fn tasks(&self) -> Tasks {

@@ -1,5 +1,6 @@
 //! The seam below the handles: a node of this process, a connection to a cluster, or a test.
 
+pub(crate) mod blocking;
 pub mod feed;
 pub mod hub;
 pub mod tasks;
@@ -8,6 +9,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use machine::call::completion::Completion;
+use machine::call::reading::LocalSnapshot;
 use machine::call::{CallAnswer, Fallback};
 use raft::GroupId;
 
@@ -30,6 +32,9 @@ pub struct Sending {
     pub fallback: Option<Arc<Fallback>>,
 }
 
+/// Gives a snapshot of at least this revision, if the replica in this process can.
+pub type AwaitedSnapshot = Box<dyn Fn(u64) -> Option<Completion<LocalSnapshot>> + Send + Sync>;
+
 /// The way to the groups of a cluster.
 pub trait Link: Send + Sync + RefUnwindSafe {
     /// Sends a request. Its answer is dropped if the other side has ended.
@@ -37,6 +42,11 @@ pub trait Link: Send + Sync + RefUnwindSafe {
 
     /// Subscribes to the changes under a prefix. The first note is a gap.
     fn subscribe(&self, group: GroupId, prefix: &[u8]) -> Subscription;
+
+    /// Announces that a snapshot of a group will be taken. `None`: this process has no replica of it.
+    fn demand_snapshot(&self, _group: GroupId) -> Option<AwaitedSnapshot> {
+        None
+    }
 
     /// Whether the cluster may be below feature level 3.
     fn wants_fallback(&self) -> bool {

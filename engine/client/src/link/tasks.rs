@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 
+use super::blocking::Permit;
 use super::lock;
 
 /// Blocks this thread until a future of this library is ready.
@@ -19,7 +20,12 @@ pub fn wait<F: Future>(future: F) -> F::Output {
             self.0.unpark();
         }
     }
-    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unpark(current()))));
+    let (mut future, _permit) = (pin!(future), Permit::new());
+    // A read in a snapshot is ready at once.
+    if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        return output;
+    }
+    let waker = Waker::from(Arc::new(Unpark(current())));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
@@ -98,6 +104,11 @@ impl Tasks {
     /// The present time.
     pub fn now(&self) -> Duration {
         self.0.began.map_or_else(|| lock(&self.0.agenda).now, |began| began.elapsed())
+    }
+
+    /// Whether its time passes by itself, unlike in a test or a simulation.
+    pub(crate) fn is_real(&self) -> bool {
+        self.0.began.is_some()
     }
 
     /// Runs all tasks that can go on at `now`. Returns the end of the next pause.

@@ -1,4 +1,4 @@
-//! The transaction of a map.
+//! Changes of a map with their conditions.
 
 use raft::GroupId;
 
@@ -58,6 +58,12 @@ impl Batch {
     /// Gives the batch an id, so that it can be repeated: see [`Handle::propose_once`](crate::Handle::propose_once).
     pub fn once(self, id: impl Into<Vec<u8>>) -> Batch {
         Batch { id: Some(id.into()), ..self }
+    }
+
+    /// The same, but a batch whose conditions do not hold leaves its id unused. So a loop that reads and compares can keep one id.
+    pub fn once_if_applied(mut self, id: impl Into<Vec<u8>>) -> Batch {
+        self.commit.clauses.push(Clause::SparesId);
+        self.once(id)
     }
 
     /// Gives a key a value.

@@ -4,7 +4,8 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_bytes::ByteBuf;
 
-use machine::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use machine::format::Format;
+use machine::{KEY_BYTES_MAX, Span, VALUE_BYTES_MAX};
 
 /// The longest key of a program.
 pub(super) const OWN_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
@@ -20,7 +21,7 @@ pub struct Commit {
     pub(super) clauses: Vec<Clause>,
 }
 
-/// The parts of a command that need feature level 3. The id of a lease is the revision of its grant.
+/// The parts of a command that need feature level 3, and from `Clear` on level 4. The id of a lease is the revision of its grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Clause {
     /// The caller needs the command's revision.
@@ -35,6 +36,92 @@ pub(super) enum Clause {
     Renew(u64),
     /// Ends this lease, if it lives.
     Revoke(u64),
+    /// Deletes the keys of a span, before the changes.
+    Clear(Span),
+    /// Adds to a key that the command does not change otherwise.
+    Add(ByteBuf, Addend),
+    /// The command is a transaction, which has read this.
+    Reads(Box<Reads>, Priority),
+    /// Ends the reservation of this ticket.
+    Release(u64),
+    /// The command uses up its id only if it changes the map.
+    SparesId,
+    /// Bounds the history to this many bytes.
+    History(u64),
+}
+
+/// What a transaction has read in its snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Reads {
+    /// The snapshot's floor and revision.
+    pub(super) at: (u64, u64),
+    /// Each with whether it was there.
+    pub(super) keys: Vec<(ByteBuf, bool)>,
+    /// Each with the number of its keys.
+    pub(super) spans: Vec<(Span, u64)>,
+}
+
+/// How a transaction stands among those that want the same keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Priority {
+    /// It has not been refused yet.
+    #[default]
+    New,
+    /// It was first refused at this revision. The lower ticket goes first.
+    Ticket(u64),
+    /// The same, and if it is refused again, its reads are reserved for this many milliseconds.
+    Reserving(u64, u64),
+}
+
+impl Priority {
+    pub(super) fn ticket(self) -> Option<u64> {
+        if let Priority::Ticket(ticket) | Priority::Reserving(ticket, _) = self { Some(ticket) } else { None }
+    }
+}
+
+/// Why a transaction has changed nothing.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Refusal {
+    /// The read that begins at this key has another result now.
+    Conflict(ByteBuf),
+    /// It would change what an older transaction has reserved.
+    Reserved,
+    /// It cannot add to this key.
+    NoCounter(ByteBuf),
+}
+
+/// A number that is added to a value, by the encoding of that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Addend {
+    /// Eight bytes, little-endian.
+    Bytes(i64),
+    /// The value of a table.
+    Row(i64),
+}
+
+impl Addend {
+    /// The sum with a value, or with 0 for a missing key. `None`: that is no such number, or the sum overflows.
+    pub(super) fn to(self, value: Option<&[u8]>) -> Option<Vec<u8>> {
+        match self {
+            Addend::Bytes(addend) => {
+                let before = i64::from_le_bytes(value.unwrap_or(&[0; 8]).try_into().ok()?);
+                Some(before.checked_add(addend)?.to_le_bytes().into())
+            }
+            Addend::Row(addend) => {
+                let (before, mut sum) =
+                    (value.map_or(Ok(0), |row| Format::Named.decode(row)).ok()?, Vec::new());
+                Format::Named.encode(&addend.checked_add(before)?, &mut sum).ok().map(|()| sum)
+            }
+        }
+    }
+
+    pub(super) fn and(self, other: Addend) -> Option<Addend> {
+        match (self, other) {
+            (Addend::Bytes(one), Addend::Bytes(other)) => one.checked_add(other).map(Addend::Bytes),
+            (Addend::Row(one), Addend::Row(other)) => one.checked_add(other).map(Addend::Row),
+            _ => None,
+        }
+    }
 }
 
 impl Commit {
@@ -44,6 +131,25 @@ impl Commit {
 
     pub(super) fn grants(&self) -> bool {
         self.clauses.iter().any(|clause| matches!(clause, Clause::Grant(_)))
+    }
+
+    pub(super) fn needs_dating(&self) -> bool {
+        use Clause::{Add, Clear, History, Reads, Release, SparesId};
+        self.clauses.iter().any(|clause| {
+            matches!(clause, Clear(_) | Add(..) | Reads(..) | Release(_) | SparesId | History(_))
+        })
+    }
+
+    pub(super) fn adds(&self) -> impl Iterator<Item = (&ByteBuf, Addend)> {
+        self.clauses.iter().filter_map(|clause| {
+            if let Clause::Add(key, addend) = clause { Some((key, *addend)) } else { None }
+        })
+    }
+
+    pub(super) fn cleared(&self) -> impl Iterator<Item = &Span> {
+        self.clauses
+            .iter()
+            .filter_map(|clause| if let Clause::Clear(span) = clause { Some(span) } else { None })
     }
 
     /// The longest key that it may put.
@@ -77,7 +183,12 @@ impl<'b> Deserialize<'b> for Commit {
         let fits = |(key, value): &Pair| {
             key.len() <= key_bytes_max && value.iter().all(|value| value.len() <= VALUE_BYTES_MAX)
         };
-        if commit.changes.iter().all(fits) {
+        let is_short =
+            |span: &Span| span.end.iter().chain([&span.start]).all(|key| key.len() <= KEY_BYTES_MAX);
+        if commit.changes.iter().all(fits)
+            && commit.adds().all(|(key, _)| key.len() <= key_bytes_max)
+            && commit.cleared().all(is_short)
+        {
             Ok(commit)
         } else {
             Err(serde::de::Error::custom("a key or value is too long"))

@@ -21,10 +21,10 @@ pub enum MapError {
     /// A value is too long. Nothing was changed.
     #[error("a value has {0} bytes, the limit is {VALUE_BYTES_MAX}")]
     ValueTooLong(usize),
-    /// The keys of one batch, or of one watch, lie in several ranges of a map that is spread. Nothing was changed.
+    /// The keys of one batch, watch, transaction or snapshot lie in several ranges of a map that is spread. Nothing was changed.
     #[error("the keys lie in several ranges of the map")]
     SeveralRanges,
-    /// As [`WatchError::TooOld`]. Ask for [`Map::revision`](super::Map::revision), read what there is, and watch after that.
+    /// As [`WatchError::TooOld`], or a [`Watch`](super::Watch) has met the deletion of a large range. Ask for [`Map::revision`](super::Map::revision), read what there is, and watch after that.
     #[error("what changed up to entry {from} is not known any more")]
     TooOld {
         /// The first entry that one can watch behind.
@@ -39,6 +39,37 @@ pub enum MapError {
     /// A row is not of the types of its table. Nothing was changed.
     #[error("a row of a table: {0}")]
     Row(#[from] FormatError),
+    /// Another caller has changed what a transaction has read. Nothing was changed: run it again.
+    #[error("not applied: what the transaction has read has changed since; run it again")]
+    Conflict,
+    /// The snapshot of a read is gone. Take a new one, or run the transaction again.
+    #[error(
+        "the snapshot has expired: it kept too much memory or disk, the node that had it stopped or leads no more, a client did not use it for a minute, or its transaction has ended"
+    )]
+    Expired,
+    /// An add has met a value that is no counter of its kind, or its sum is no `i64`. Nothing was changed.
+    #[error("cannot add to the key \"{}\": its value is no counter, or the sum is no i64", front_of(.0))]
+    NoCounter(Vec<u8>),
+    /// A transaction writes too much. Nothing was changed.
+    #[error(
+        "a transaction may write 32 MiB, in which each change counts 8 bytes more than its key and value: use Map::load for more"
+    )]
+    TooLarge,
+    /// A transaction writes a key with the prefix [`LOCKS`](super::LOCKS). Nothing was changed.
+    #[error("the keys that begin with \\0locks/ belong to the map's locks")]
+    KeyOfLocks,
+    /// An [update](super::Update) has deleted a range of a table, whose rows it does not name.
+    #[error("a range of this table was deleted: take the update's `cleared` first, or read the table anew")]
+    RangeDeleted,
+    /// The cluster is below feature level 4. Nothing was changed.
+    #[error(
+        "this call needs feature level 4: update all nodes, then call Engine::upgrade or run `ringraft upgrade --to 4`"
+    )]
+    Level,
+}
+
+fn front_of(key: &[u8]) -> impl std::fmt::Display {
+    key[..key.len().min(64)].escape_ascii()
 }
 
 impl MapError {
@@ -47,6 +78,7 @@ impl MapError {
         match self {
             MapError::Write(error) => error.is_retryable(),
             MapError::Read(error) => error.is_retryable(),
+            MapError::Conflict | MapError::Expired => true,
             _ => false,
         }
     }
@@ -54,6 +86,15 @@ impl MapError {
     /// True when the change may have been applied.
     pub fn outcome_unknown(&self) -> bool {
         matches!(self, MapError::Write(error) if error.outcome_unknown())
+    }
+
+    /// The error of a command that needs feature level 4.
+    pub(super) fn of_dated(error: ProposeError) -> MapError {
+        if let ProposeError::NotKnown | ProposeError::Level(_) = error {
+            MapError::Level
+        } else {
+            error.into()
+        }
     }
 }
 

@@ -9,9 +9,9 @@ use futures_util::future::{Either, select};
 use machine::Key;
 
 use super::command::{Clause, Commit};
+use super::keys::own;
 use super::leases::{Floor, Lease, grant};
 use super::machine::{Found, Question};
-use super::writing::own;
 use super::{Answer, Batch, Item, Map, MapError, MapMachine, bytes, wrong_answer};
 use crate::error::WatchError;
 use crate::group::Handle;
@@ -197,7 +197,9 @@ impl Queue {
 
     async fn await_change(&self, prefix: &[u8], after: u64) -> Result<(), MapError> {
         match self.handle.watch(own(prefix), after).recv().await {
-            Ok(_) | Err(WatchError::TooOld { .. }) => Ok(()),
+            Ok(_) => Ok(()),
+            // Without a history this may happen again and again.
+            Err(WatchError::TooOld { .. }) => self.back_off(MapError::Expired).await,
             Err(error) => Err(error.into()),
         }
     }

@@ -1,19 +1,22 @@
-//! A replicated key-value map in the order of its keys, with revisions, leases, locks, elections and watches.
+//! A replicated key-value map in the order of its keys, with transactions, snapshots, revisions, leases, locks, elections and watches.
 //!
 //! Everything is linearizable, from any node. A map lives in one group, or is [spread](Map::spread) over several by ranges of keys: then a batch
 //! has its keys in one range, each range has revisions of its own, and a page that crosses ranges is not of one moment.
 
 mod answer;
 mod batch;
-mod changed;
 mod command;
 mod error;
+mod keys;
 mod leases;
+mod load;
 mod locks;
 mod machine;
+mod reading;
 mod table;
+mod transaction;
+mod updates;
 mod watch;
-mod writing;
 
 use std::ops::Bound;
 
@@ -29,9 +32,13 @@ pub use answer::Answer;
 pub use batch::Batch;
 pub use error::MapError;
 pub use leases::Lease;
+pub use load::LoadError;
 pub use locks::{Holder, LOCKS, Lock};
 pub use machine::MapMachine;
+pub use reading::{Cursor, Iter, ReadTable, Reader, Scan, Snapshot};
 pub use table::{MapTable, RowChanges};
+pub use transaction::{Transaction, WriteTable};
+pub use updates::{Update, Updates};
 pub use watch::Watch;
 
 /// A key with its value.
@@ -53,6 +60,7 @@ fn bytes(bytes: impl Into<Vec<u8>>) -> ByteBuf {
 pub struct Map {
     /// Each with its first key, ascending; the first begins with the smallest of all.
     ranges: Vec<(Vec<u8>, Handle<MapMachine>)>,
+    queues: transaction::Queues,
 }
 
 impl Map {
@@ -64,7 +72,7 @@ impl Map {
 
     /// A map in one group.
     pub fn new(group: Group) -> Map {
-        Map { ranges: vec![(Vec::new(), Handle::new(group))] }
+        Map::spread([(Vec::new(), group)])
     }
 
     /// A map over several groups: each has the keys from its own first one up to that of the next. Name the same ranges in each program and for
@@ -77,7 +85,7 @@ impl Map {
             ranges.into_iter().map(|(first, group)| (first, Handle::new(group))).collect();
         ranges.sort_by(|(one, _), (other, _)| one.cmp(other));
         ranges.first_mut().expect("a map has at least one range").0.clear();
-        Map { ranges }
+        Map { ranges, queues: Default::default() }
     }
 
     fn place(&self, key: &[u8]) -> Result<&Handle<MapMachine>, MapError> {
@@ -89,6 +97,11 @@ impl Map {
 
     fn group_of(&self, key: &[u8]) -> &Handle<MapMachine> {
         &self.ranges[self.range_of(key)].1
+    }
+
+    /// The group of a map that is not spread.
+    fn whole(&self) -> Result<Handle<MapMachine>, MapError> {
+        if let [(_, group)] = &self.ranges[..] { Ok(group.clone()) } else { Err(MapError::SeveralRanges) }
     }
 
     fn range_of(&self, key: &[u8]) -> usize {
@@ -130,7 +143,7 @@ impl Map {
     }
 
     fn change(&self, batch: Batch) -> Answer<()> {
-        let done = self.commit(batch);
+        let done = self.send(&batch);
         Answer::new(async move { done.await.map(drop) })
     }
 
@@ -150,15 +163,30 @@ impl Map {
 
     /// Makes all changes of a batch at one moment. False: something that it requires does not hold, and nothing has changed.
     pub fn commit(&self, batch: Batch) -> Answer<bool> {
-        let done = self.check(&batch).map(|group| group.write(batch.id.as_deref(), &batch.commit));
-        Answer::new(async move { Ok(done?.await?.1) })
+        let done = self.send(&batch);
+        Answer::new(async move { Ok(done.await?.1) })
+    }
+
+    /// Sends a batch. The answer is its revision, and whether its conditions hold.
+    fn send(&self, batch: &Batch) -> impl Future<Output = Result<(u64, bool), MapError>> + Send + use<> {
+        let done = self.check(batch).map(|group| group.write(batch.id.as_deref(), &batch.commit));
+        let error = if batch.commit.needs_dating() { MapError::of_dated } else { MapError::from };
+        async move { done?.await.map_err(error) }
     }
 
     /// [`Map::commit`], which answers the revision of the changes. `None`: nothing has changed.
     pub fn write(&self, mut batch: Batch) -> Answer<Option<u64>> {
         batch.commit.clauses.push(Clause::Dated);
-        let done = self.check(&batch).map(|group| group.write(batch.id.as_deref(), &batch.commit));
-        Answer::new(async move { Ok(done?.await.map(|(revision, holds)| holds.then_some(revision))?) })
+        let done = self.send(&batch);
+        Answer::new(async move { done.await.map(|(revision, holds)| holds.then_some(revision)) })
+    }
+
+    /// Bounds the history, from which watches catch up, to this many bytes of changes. With 0 there is none, and a watch ends with
+    /// [`MapError::TooOld`] as soon as it would have to catch up. All replicas keep the bound, and so do backups.
+    pub fn set_history(&self, bytes: u64) -> Answer<()> {
+        let all = self.ranges.iter().map(|(_, group)| group.propose(&Commit::of(Clause::History(bytes))));
+        let all = futures_util::future::try_join_all(all);
+        Answer::new(async move { all.await.map(drop).map_err(MapError::of_dated) })
     }
 
     /// The group of a batch whose keys and values are within the limits.
@@ -198,6 +226,7 @@ impl Map {
     /// `(Bound::Excluded(last), Bound::Unbounded)`.
     ///
     /// A [`Prefix`](crate::Prefix) is a range, too. A page of more than 8 MiB is read in parts, each of one moment.
+    /// A [snapshot](Map::snapshot) gives any number of pages of one moment.
     pub fn page(&self, range: impl KeyRange, limit: usize) -> Answer<Vec<Item>> {
         self.walk(&range, false, limit)
     }

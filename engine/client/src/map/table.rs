@@ -7,7 +7,8 @@ use machine::{Key, KeyPrefix, Prefix, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Answer, Batch, Item, Map, MapError};
+use super::keys::{behind, span_of};
+use super::{Answer, Batch, Item, LoadError, Map, MapError};
 use crate::group::Event;
 
 /// The revision of an entry, and the rows that it has changed. `None`: the row is deleted.
@@ -62,6 +63,27 @@ impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> MapTable<K, V>
         self.map.delete(self.table.encode_key(key))
     }
 
+    /// Puts any number of rows, as [`Map::load`] does.
+    ///
+    /// # Errors
+    /// [`LoadError`].
+    pub async fn load(&self, rows: impl IntoIterator<Item = (K, V)>) -> Result<u64, LoadError> {
+        self.load_stream(futures_util::stream::iter(rows)).await
+    }
+
+    /// The same from a stream.
+    ///
+    /// # Errors
+    /// [`LoadError`].
+    pub async fn load_stream(&self, rows: impl Stream<Item = (K, V)>) -> Result<u64, LoadError> {
+        let table = self.table;
+        self.map
+            .load_items(
+                rows.map(move |(key, value)| Ok((table.encode_key(&key), table.encode_value(&value)?))),
+            )
+            .await
+    }
+
     /// The first rows of a range, ascending, at most `limit`.
     pub fn page(&self, range: impl RangeBounds<K>, limit: usize) -> Answer<Vec<(K, V)>> {
         self.rows(self.map.page(self.table.encode_range(range), limit))
@@ -75,6 +97,13 @@ impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> MapTable<K, V>
     /// The first rows whose keys begin with these elements.
     pub fn prefix(&self, prefix: &impl KeyPrefix<K>, limit: usize) -> Answer<Vec<(K, V)>> {
         self.rows(self.map.page(Prefix::new(self.table.encode_prefix(prefix)), limit))
+    }
+
+    /// The next rows of [`MapTable::prefix`], behind the key `last`.
+    pub fn prefix_after(&self, prefix: &impl KeyPrefix<K>, last: &K, limit: usize) -> Answer<Vec<(K, V)>> {
+        let mut span = span_of(&Prefix::new(self.table.encode_prefix(prefix)));
+        span.start = span.start.max(behind(&self.table.encode_key(last)));
+        self.rows(self.map.page(span.ends(), limit))
     }
 
     /// The changes to the rows whose keys begin with these elements, after a revision. `&()` stands for all rows.

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt};
 
+use super::keys::own;
 use super::machine::{Found, Question};
-use super::writing::own;
 use super::{Answer, Change, Map, MapError, MapMachine, bytes, wrong_answer};
 use crate::group::{Event, Events, Handle};
 use crate::link::feed::Note;
@@ -68,7 +68,8 @@ impl Watch {
         let group = self.group.as_ref().map_err(MapError::clone)?;
         let begin = || group.watch(own(&self.prefix), self.seen.load(Ordering::Relaxed));
         let next = ready!(self.events.get_or_insert_with(begin).poll_next_unpin(context));
-        let next = next.expect("it is not polled after its error").map(of_program).map_err(MapError::from);
+        let next =
+            next.expect("it is not polled after its error").map_err(MapError::from).and_then(of_program);
         match &next {
             Ok(event) => self.seen.store(event.revision, Ordering::Relaxed),
             Err(error) => self.group = Err(error.clone()),
@@ -86,10 +87,10 @@ impl Stream for Watch {
     }
 }
 
-/// Takes the machine's prefix off the keys of an event.
-fn of_program(mut event: Event) -> Event {
+/// Takes the machine's prefix off the keys of an event. Released programs expect no deleted range, so they must read anew.
+fn of_program(mut event: Event) -> Result<Event, MapError> {
     event.changes.iter_mut().for_each(|(key, _)| drop(key.drain(..key.len().min(1))));
-    event
+    if event.cleared.is_empty() { Ok(event) } else { Err(MapError::TooOld { from: event.revision }) }
 }
 
 async fn next_changes(
@@ -100,8 +101,11 @@ async fn next_changes(
     let notes = group.group().subscribe(&own(prefix));
     loop {
         match notes.next().await {
-            Note::Changes(revision, changes) if seen.fetch_max(revision, Ordering::Relaxed) < revision => {
-                return Ok(of_program(Event::decode(revision, &changes)).changes);
+            Note::Changes(revision, changes) if seen.load(Ordering::Relaxed) < revision => {
+                let event = of_program(Event::decode(revision, &changes))?;
+                if seen.fetch_max(revision, Ordering::Relaxed) < revision {
+                    return Ok(event.changes);
+                }
             }
             Note::Changes(..) => {}
             Note::Gap(covered) => {

@@ -65,6 +65,13 @@ impl Builder {
         builder
     }
 
+    /// Node 1 without peers. Its address only fills the list of members, and the first start with a real one replaces it.
+    pub(crate) fn solitary(data: PathBuf) -> Builder {
+        let mut builder = Builder::guest(1, data).peer(1, ([127, 0, 0, 1], 1).into());
+        builder.config.is_solitary = true;
+        builder
+    }
+
     /// Keeps the first error of a setting for the start.
     fn checked<T>(&mut self, name: &str, value: Result<T, impl std::fmt::Display>) -> Option<T> {
         value.map_err(|problem| self.config.wrong.get_or_insert_with(|| format!("{name}: {problem}"))).ok()

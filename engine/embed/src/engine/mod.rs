@@ -2,6 +2,7 @@
 
 mod backup;
 mod builder;
+mod database;
 mod local;
 mod operating;
 mod ready;
@@ -27,6 +28,7 @@ use node::compat::StateMachine;
 use node::start::{Config, Running};
 
 pub use builder::Builder;
+pub use database::{Database, OpenError};
 pub use local::LocalCluster;
 pub use ready::{ReadyError, Waiting};
 
@@ -36,6 +38,8 @@ pub struct Engine {
     running: Running,
     link: Arc<NodeLink>,
     ending: Arc<Mutex<Ending>>,
+    /// It listens for no peers.
+    is_solitary: bool,
 }
 
 /// Why the node has ended by itself, and the futures that wait for that.
@@ -74,9 +78,10 @@ impl Engine {
                 .map(|told| std::mem::replace(&mut *lock(&told), Ending(Some(fatal.clone()), Vec::new())).1);
             waiting.into_iter().flatten().for_each(|waiter| waiter.complete(fatal.clone()));
         });
+        let is_solitary = config.is_solitary;
         let running = Running::start(config, make_apps)?;
         let link = Arc::new(NodeLink::new(Arc::clone(&running.directory), running.deadline));
-        Ok(Engine { running, link, ending })
+        Ok(Engine { running, link, ending, is_solitary })
     }
 
     /// The settings of node `node` as a guest in a program, with its data in `data_dir`. A new node has one shard and one group,

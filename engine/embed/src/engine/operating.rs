@@ -39,6 +39,18 @@ impl Engine {
         node: u16,
         peer: SocketAddr,
     ) -> impl Future<Output = Result<(), AddMemberError>> + Send + use<> {
+        self.add_member_named(node, &SocketAddr::new(peer.ip(), peer.port()).to_string())
+    }
+
+    /// [`Engine::add_member`] with a host name, as `host:port`.
+    ///
+    /// # Errors
+    /// As [`Engine::add_member`].
+    pub fn add_member_named(
+        &self,
+        node: u16,
+        peer: &str,
+    ) -> impl Future<Output = Result<(), AddMemberError>> + Send + use<> {
         let asked = self.ask_to_add(node, peer);
         async move { added(NodeId(node), asked?.await) }
     }
@@ -48,15 +60,20 @@ impl Engine {
     /// # Errors
     /// As [`Engine::add_member`].
     pub fn add_member_blocking(&self, node: u16, peer: SocketAddr) -> Result<(), AddMemberError> {
-        added(NodeId(node), self.ask_to_add(node, peer)?.wait())
+        client::wait(self.add_member(node, peer))
     }
 
-    fn ask_to_add(&self, node: u16, peer: SocketAddr) -> Result<Completion<CallAnswer>, AddMemberError> {
-        if node == 0 || peer.port() == 0 || peer.ip().is_unspecified() {
+    fn ask_to_add(&self, node: u16, peer: &str) -> Result<Completion<CallAnswer>, AddMemberError> {
+        let peer: Address = peer.parse().map_err(|_| AddMemberError::Impossible)?;
+        if node == 0
+            || peer.port() == 0
+            || peer.host().parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified())
+        {
             return Err(AddMemberError::Impossible);
         }
-        let peer =
-            Address::new(&peer.ip().to_string(), peer.port()).map_err(|_| AddMemberError::Impossible)?;
+        if self.is_solitary {
+            return Err(AddMemberError::NoPort);
+        }
         let command = Command::Add { node: NodeId(node), peer };
         Ok(self.link.ask(GroupId(0), Kind::Write, command.encode()))
     }

@@ -172,8 +172,9 @@ impl Asking {
 
     fn handle_packet(&mut self, client: &mut PortClient, packet: Packet<'_>) {
         let Packet { kind, id, number, body } = packet;
-        let is_readable =
-            kind == PacketKind::Read || is_named_command(body) || !self.directory.machine.has_versions;
+        let is_readable = (kind == PacketKind::Read || is_named_command(body))
+            && !self.directory.lacks_level_for(body)
+            || !self.directory.machine.has_versions;
         match (kind, self.group(number)) {
             (PacketKind::Greet, _) => self.greet(client),
             _ if !client.is_greeted => client.dismiss("ERR a client begins with a greeting"),

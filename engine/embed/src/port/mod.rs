@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use client::link::hub::Hub;
 use machine::call::changes::News;
-use node::app::{Events, Fed};
+use node::app::{Events, Fed, ReadSnapshots};
 use node::base::io::{Action, Input};
 use node::directory::Directory;
 use node::request::{Offer, Outcome, Ticket};
@@ -20,7 +20,7 @@ use node::shard::front::{Front, Fronts, Host, StopAction, StoreRequest};
 use raft::{GroupId, Time};
 use runtime::SocketId;
 
-use crate::link::{Hubs, hub};
+use crate::link::{Hubs, applies, hub};
 use commands::Asking;
 use connection::PortClient;
 use watches::Woken;
@@ -34,13 +34,25 @@ pub(crate) fn fronts(directory: &Directory) -> Fronts {
     Arc::new(|settings| {
         let (directory, shard) = (Arc::clone(&settings.directory), settings.shard);
         let woken = Woken::new(Arc::clone(&directory.shard(shard).calls));
+        let groups = directory.table().hosted_by(directory.placement, shard);
+        let snapshots = groups
+            .filter_map(|group| Some((group, Arc::clone(directory.machine.snapshots(group)?))))
+            .collect();
         let asking = Asking::new(directory, shard, settings.options.deadline, woken);
-        Box::new(Port { asking, clients: BTreeMap::new(), touched: BTreeSet::new(), is_draining: false })
+        Box::new(Port {
+            asking,
+            snapshots,
+            clients: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            is_draining: false,
+        })
     })
 }
 
 struct Port {
     asking: Asking,
+    /// Those of the shard's groups.
+    snapshots: Vec<(GroupId, Arc<ReadSnapshots>)>,
     /// By the slots of their sockets.
     clients: BTreeMap<u32, PortClient>,
     /// The clients that may have something to parse or to send.
@@ -125,18 +137,19 @@ impl Front for Port {
         self.asking.store_requests.pop_front()
     }
 
+    fn send_messages(&mut self, host: &mut Host<'_>) {
+        self.snapshots
+            .iter()
+            .filter(|(_, snapshots)| snapshots.take_visit())
+            .for_each(|(group, _)| host.visit(*group));
+    }
+
     fn tick(&mut self, actions: &mut Vec<Action>) {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
         self.asking.metrics().clients.set(self.clients.len() as u64);
         // A guest, a replica that has stopped, and a program's own wrapper of a machine tell no changes. Their watchers ask the leader.
-        let directory = &self.asking.directory;
-        let (table, me) = (directory.table(), directory.node);
-        let is_guest = |group| table.placing.of(group).is_some_and(|holders| !holders.keeps(me));
-        let is_silent = |group| {
-            !directory.machine.has_versions || is_guest(group) || directory.groups.stopped(group).is_some()
-        };
-        let silent = self.hubs().filter(|(group, _)| is_silent(*group));
+        let silent = self.hubs().filter(|(group, _)| !applies(&self.asking.directory, *group));
         silent.for_each(|(_, hub)| hub.publish(&News { has_gap: true, entries: Vec::new() }));
     }
 
@@ -199,5 +212,6 @@ impl Front for Port {
 impl Drop for Port {
     fn drop(&mut self) {
         self.hubs().for_each(|(_, hub)| hub.close());
+        self.snapshots.iter().for_each(|(_, snapshots)| snapshots.close());
     }
 }

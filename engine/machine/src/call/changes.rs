@@ -1,7 +1,7 @@
 //! The changes of one entry, as its history keeps them and watches get them.
 
 use super::{put_sized, take, take_sized};
-use crate::state::{Writes, reserved};
+use crate::state::{Dating, NotYet, Writes, reserved};
 
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,16 @@ impl<'b> Written<'b> {
         out.push(kind);
         put_sized(out, first);
         put_sized(out, second);
+    }
+
+    /// Appends the change of the key that is the byte `first` followed by `rest`.
+    #[doc(hidden)]
+    pub fn encode_key(first: u8, rest: &[u8], value: Option<&[u8]>, out: &mut Vec<u8>) {
+        out.push(value.is_some().into());
+        out.extend(u32::try_from(1 + rest.len()).unwrap_or(u32::MAX).to_le_bytes());
+        out.push(first);
+        out.extend_from_slice(rest);
+        put_sized(out, value.unwrap_or_default());
     }
 
     /// Reads a list.
@@ -106,3 +116,13 @@ impl HistoryPage {
         Some(page)
     }
 }
+
+/// The history of a group with dated keys, as a query sees it.
+#[doc(hidden)]
+pub struct Past<'p> {
+    pub dating: Dating,
+    pub page: &'p ReadPage<'p>,
+}
+
+/// Reads the changes under a prefix after a revision.
+type ReadPage<'p> = dyn Fn(&[u8], u64) -> Result<HistoryPage, NotYet> + 'p;

@@ -4,6 +4,8 @@ pub mod changes;
 pub mod completion;
 mod fallback;
 mod outcome;
+#[doc(hidden)]
+pub mod reading;
 pub mod reply;
 pub mod request;
 #[doc(hidden)]
@@ -21,12 +23,14 @@ pub fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 /// Appends bytes behind their length.
+#[inline]
 pub fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
 /// Takes what [`put_sized`] wrote from the front.
+#[inline]
 pub fn take_sized<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
     let len = u32::from_le_bytes(take(bytes)?);
     bytes.split_off(..len as usize)

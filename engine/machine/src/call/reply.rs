@@ -36,7 +36,8 @@ pub(crate) fn begin(revision: u64, out: &mut Vec<u8>) {
     out.extend(revision.to_le_bytes());
 }
 
-pub(crate) fn encode(format: Format, revision: u64, value: &impl Serialize, out: &mut Vec<u8>) {
+#[doc(hidden)]
+pub fn encode(format: Format, revision: u64, value: &impl Serialize, out: &mut Vec<u8>) {
     let start = out.len();
     if format == Format::Named {
         begin(revision, out);

@@ -1,5 +1,6 @@
 //! The bytes of commands and queries.
 
+use super::reading::SnapshotQuery;
 use super::take;
 use crate::definition::Machine;
 use crate::format::{Format, FormatError};
@@ -10,6 +11,8 @@ const COMMAND: u8 = 3;
 const QUERY: u8 = 4;
 const TICK: u8 = 5;
 const HISTORY: u8 = 6;
+const DATED_COMMAND: u8 = 7;
+const SNAPSHOT: u8 = 8;
 
 /// The place of the length of a command's id.
 const ID_LEN_AT: usize = 17;
@@ -40,7 +43,9 @@ const fn tag_of_name(name: &str) -> [u8; 4] {
 pub fn command<M: Machine>(format: Format, command: &M::Command) -> Result<Vec<u8>, FormatError> {
     let mut bytes = match format {
         Format::Postcard => [&[POSTCARD_COMMAND][..], &[0; 8]].concat(),
-        Format::Named => header(COMMAND, tag_of::<M>()),
+        Format::Named => {
+            header(if M::needs_dating(command) { DATED_COMMAND } else { COMMAND }, tag_of::<M>())
+        }
     };
     format.encode(command, &mut bytes).map(|()| bytes)
 }
@@ -92,14 +97,44 @@ pub fn add_id(command: &mut Vec<u8>, id: &[u8], sequence: u64) {
 
 /// Whether the bytes are a command in the named format, which is all that a client may write.
 pub fn is_named_command(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&COMMAND)
+    matches!(bytes, [COMMAND | DATED_COMMAND, ..])
+}
+
+/// Whether a request needs feature level 4. The node that takes it from its program or client checks that.
+#[doc(hidden)]
+pub fn needs_dating(bytes: &[u8]) -> bool {
+    matches!(bytes, [DATED_COMMAND | SNAPSHOT, ..])
+}
+
+/// Has a named command date the keys of its group.
+#[doc(hidden)]
+pub fn date(request: &mut [u8]) {
+    if let [kind @ COMMAND, ..] = request {
+        *kind = DATED_COMMAND;
+    }
+}
+
+/// Encodes a query about a read snapshot.
+#[doc(hidden)]
+pub fn snapshot<M: Machine>(query: &SnapshotQuery) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.extend([SNAPSHOT].into_iter().chain(tag_of::<M>()));
+    Format::Named.encode(query, &mut bytes).expect("numbers and bytes can be written");
+    bytes
+}
+
+/// Reads such a query.
+#[doc(hidden)]
+pub fn as_snapshot<M: Machine>(bytes: &[u8]) -> Option<SnapshotQuery> {
+    let body = bytes.strip_prefix(&[SNAPSHOT])?.strip_prefix(&tag_of::<M>()).filter(|_| M::IS_DATED)?;
+    Format::Named.decode(body).ok()
 }
 
 /// Writes a leader's time and the version in force into a request. False: it has no place for them.
 pub fn stamp(request: &mut [u8], unix_ms: u64, version: u32) -> bool {
     match request.first() {
         Some(&POSTCARD_COMMAND) if request.len() >= 9 => {}
-        Some(&(COMMAND | TICK)) if request.len() > ID_LEN_AT => {
+        Some(&(COMMAND | DATED_COMMAND | TICK)) if request.len() > ID_LEN_AT => {
             request[9..13].copy_from_slice(&version.to_le_bytes());
         }
         _ => return false,
@@ -112,6 +147,8 @@ pub fn stamp(request: &mut [u8], unix_ms: u64, version: u32) -> bool {
 pub(crate) struct Logged<'b> {
     pub(crate) format: Format,
     pub(crate) is_tick: bool,
+    /// The group dates its keys from this entry on.
+    pub(crate) is_dated: bool,
     pub(crate) unix_ms: u64,
     /// `None` in postcard.
     pub(crate) version: Option<u32>,
@@ -127,6 +164,7 @@ impl<'b> Logged<'b> {
             return Some(Logged {
                 format: Format::Postcard,
                 is_tick: false,
+                is_dated: false,
                 unix_ms,
                 version: None,
                 id: None,
@@ -143,8 +181,11 @@ impl<'b> Logged<'b> {
         }
         // A program's own wrapper of a machine may not pass the stamp on.
         let version = Some(if (unix_ms, version) == (0, 0) { M::VERSION } else { version });
-        let logged = Logged { format: Format::Named, is_tick: kind == TICK, unix_ms, version, id, body };
-        (matches!(kind, COMMAND | TICK) && tag == tag_of::<M>()).then_some(logged)
+        let is_dated = kind == DATED_COMMAND;
+        let logged =
+            Logged { format: Format::Named, is_dated, is_tick: kind == TICK, unix_ms, version, id, body };
+        ((matches!(kind, COMMAND | TICK) || is_dated && M::IS_DATED) && tag == tag_of::<M>())
+            .then_some(logged)
     }
 }
 

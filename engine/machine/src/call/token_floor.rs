@@ -12,6 +12,8 @@ use crate::format::Format;
 pub const MACHINE: &str = "map";
 /// The key. The keys of locks begin with it.
 pub const KEY: &[u8] = b"\0locks/";
+/// The same among the keys of the machine.
+pub const STORED_KEY: &[u8] = b"d\0locks/";
 
 /// The floor that a value of the key stands for.
 pub fn of(value: Option<&[u8]>) -> u64 {

@@ -29,13 +29,14 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    /// The hash after an entry with these writes.
-    pub(super) fn hash_with(&self, writes: &Writes) -> u32 {
+    /// The hash after an entry with these writes, and these encoded changes behind them.
+    pub(super) fn hash_with(&self, writes: &Writes, changes: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new_with_initial(self.hash);
         for (kind, first, second) in Written::all_of(writes).map(Written::fields) {
             let shape = u64::from(kind) << 62 | (first.len() as u64) << 31 | second.len() as u64;
             [&shape.to_le_bytes(), first, second].into_iter().for_each(|bytes| hasher.update(bytes));
         }
+        hasher.update(changes);
         hasher.finalize()
     }
 

@@ -1,4 +1,6 @@
 //! The last changes of a group, from which a watch catches up. They are dropped a *stretch* at a time.
+//!
+//! A group with dated keys collects small entries in a *tail* in memory, and stores that as one item.
 
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
@@ -6,8 +8,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::call::changes::{HistoryPage, Written, encode_under};
+use crate::call::{put_sized, take, take_sized};
 use crate::state::reserved::Reserved;
-use crate::state::{Keys, NotYet, Writes};
+use crate::state::{Dating, Keys, NotYet, Writes};
 
 /// A stretch ends with this many entries or bytes. A page looks at as much.
 const STRETCH: (u64, u64) = (1024, 1 << 20);
@@ -15,6 +18,47 @@ const STRETCH: (u64, u64) = (1024, 1 << 20);
 const KEPT: (u64, u64) = (65_536, 64 << 20);
 /// The changes of one entry are stored in pieces of this size.
 const PIECE_BYTES: usize = 8 << 20;
+/// The largest tail.
+const TAIL_BYTES: usize = 16 << 10;
+/// Stands in the key of a stored tail where a piece has its number.
+const TAIL: &[u8] = &[255];
+/// A history whose bound a program has set has at least this many stretches. They are small, as the bound may fall.
+const STRETCHES: u64 = 64;
+const STRETCH_BYTES_MAX: u64 = 4 << 20;
+
+/// What an entry does to the tail.
+#[derive(Clone, Copy)]
+pub(super) enum Tail {
+    Stays,
+    Grows,
+    Ends,
+}
+
+impl Tail {
+    pub(super) fn commit(self, tail: &mut Vec<u8>, revision: u64, changes: &[u8]) {
+        match self {
+            Tail::Stays => {}
+            Tail::Grows => {
+                tail.extend(revision.to_le_bytes());
+                put_sized(tail, changes);
+            }
+            Tail::Ends => tail.clear(),
+        }
+    }
+}
+
+/// The entries of a tail after a revision.
+fn entries_after(mut tail: &[u8], after: u64) -> impl Iterator<Item = (u64, Vec<u8>)> {
+    let all =
+        std::iter::from_fn(move || Some((u64::from_le_bytes(take(&mut tail)?), take_sized(&mut tail)?)));
+    all.filter(move |(revision, _)| *revision > after).map(|(revision, changes)| (revision, changes.to_vec()))
+}
+
+fn store_pieces(revision: u64, changes: &[u8], writes: &mut Writes) {
+    for (number, piece) in (0..).zip(changes.chunks(PIECE_BYTES)) {
+        writes.keys.insert(Reserved::History.key(revision, &[number]), Some(piece.to_vec()));
+    }
+}
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct History {
@@ -37,19 +81,54 @@ impl History {
         }
         let bytes = changes.len() as u64;
         if bytes <= KEPT.1 {
-            for (number, piece) in (0..).zip(changes.chunks(PIECE_BYTES)) {
-                writes.keys.insert(Reserved::History.key(revision, &[number]), Some(piece.to_vec()));
-            }
+            store_pieces(revision, changes, writes);
         }
         self.open = (self.open.0 + 1, self.open.1 + bytes);
-        if self.open.0 < STRETCH.0 && self.open.1 < STRETCH.1 {
-            return;
+        if self.open.0 >= STRETCH.0 || self.open.1 >= STRETCH.1 {
+            self.end_stretch(revision, KEPT, writes);
         }
+    }
+
+    /// The same in a group with dated keys, which the entry leads from `before` to `after`.
+    pub(super) fn add_dated(
+        &mut self,
+        [before, after]: [Dating; 2],
+        tail: &[u8],
+        changes: &[u8],
+        writes: &mut Writes,
+    ) -> Tail {
+        let is_bound_new = before.history_bytes != after.history_bytes;
+        let (kept, stretch) = match after.history_bytes {
+            _ if changes.is_empty() && !is_bound_new => return Tail::Stays,
+            Some(0) if !is_bound_new => {
+                self.forgotten = after.last_change;
+                return Tail::Stays;
+            }
+            Some(bytes) => ((u64::MAX, bytes), (u64::MAX, (bytes / STRETCHES).min(STRETCH_BYTES_MAX))),
+            None => ((KEPT.0 + STRETCH.0, KEPT.1), STRETCH),
+        };
+        self.open = (self.open.0 + 1, self.open.1 + changes.len() as u64);
+        let is_complete = is_bound_new || self.open.0 >= stretch.0 || self.open.1 >= stretch.1;
+        if !is_complete && tail.len() + changes.len() < TAIL_BYTES {
+            return Tail::Grows;
+        }
+        if !tail.is_empty() {
+            writes.keys.insert(Reserved::History.key(before.last_change, TAIL), Some(tail.to_vec()));
+        }
+        store_pieces(after.last_change, changes, writes);
+        if is_complete {
+            self.end_stretch(after.last_change, kept, writes);
+        }
+        Tail::Ends
+    }
+
+    /// Completes the open stretch, and drops those beyond the entries and bytes that are `kept`.
+    fn end_stretch(&mut self, revision: u64, kept: (u64, u64), writes: &mut Writes) {
         let all = [&self.stretches[..], &[(revision, self.open.0, self.open.1)]].concat();
         let mut newer = (0, 0);
         let dropped = all.iter().rposition(|(_, entries, bytes)| {
             newer = (newer.0 + entries, newer.1 + bytes);
-            newer.0 > KEPT.0 || newer.1 > KEPT.1
+            newer.0 > kept.0 || newer.1 > kept.1
         });
         if let Some(last) = dropped {
             self.forgotten = all[last].0;
@@ -62,6 +141,7 @@ impl History {
     pub(super) fn page(
         &self,
         keys: &dyn Keys,
+        tail: &[u8],
         prefix: &[u8],
         after: u64,
         last: u64,
@@ -73,17 +153,21 @@ impl History {
         let (first, mut bytes) = (Reserved::History.key(after + 1, b""), 0);
         for item in keys.walk((Included(&first), Excluded(&Reserved::History.end())), false) {
             let (key, piece) = item?;
-            let (revision, is_full) =
-                (Reserved::parts(key).0, page.entries.len() as u64 >= STRETCH.0 || bytes >= STRETCH.1);
+            let ((revision, number), is_full) =
+                (Reserved::parts(key), page.entries.len() as u64 >= STRETCH.0 || bytes >= STRETCH.1);
             match page.entries.last_mut() {
                 Some((of, changes)) if *of == revision => changes.extend_from_slice(piece),
-                _ if is_full => {
-                    page.reaches = revision - 1;
+                Some((of, _)) if is_full => {
+                    page.reaches = if number == TAIL { *of } else { revision - 1 };
                     break;
                 }
+                _ if number == TAIL => page.entries.extend(entries_after(piece, after)),
                 _ => page.entries.push((revision, piece.to_vec())),
             }
             bytes += piece.len() as u64;
+        }
+        if page.reaches == last {
+            page.entries.extend(entries_after(tail, after));
         }
         page.entries.retain_mut(|(_, changes)| {
             *changes = encode_under(prefix, Written::decode_all(changes));

@@ -21,16 +21,16 @@ use std::sync::Arc;
 use raft::EntryId;
 use serde::{Deserialize, Serialize};
 
-use crate::call::changes::{Written, encode_under};
+use crate::call::changes::{Past, Written, encode_under};
 use crate::call::reply::{self, NoValue};
 use crate::call::request::{self, Logged, Query};
 use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
 use crate::format::{Format, FormatError};
 use crate::state::reserved::Reserved;
-use crate::state::{Cursors, Keys, NotYet, Tx, View, Writes};
+use crate::state::{Cursors, DatedWrites, Dating, Keys, NotYet, Tx, View, Writes};
 use audit::Audit;
-use history::History;
+use history::{History, Tail};
 pub use versions::Versions;
 
 /// A machine with the state of its group that is not in the keys.
@@ -38,6 +38,8 @@ pub struct Runner<M> {
     machine: M,
     head: Head,
     audit: Audit,
+    /// The newest entries of the history.
+    tail: Vec<u8>,
 }
 
 /// The part of that state which follows from the log alone. A clone allocates nothing.
@@ -54,7 +56,13 @@ struct Head {
     /// A tick of this time was skipped, and its timers have not all fired since. They fire only in a tick that its leader has tried.
     skipped_ms: Option<u64>,
     history: History,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dating: Option<Dating>,
 }
+
+/// What a checkpoint has of a runner. Only a group with dated keys has the third part, the tail.
+#[derive(Default, Deserialize)]
+struct SavedRunner(Head, Audit, #[serde(default, with = "serde_bytes")] Vec<u8>);
 
 /// What an entry does. Nothing has changed until its writes are stored, and [`Runner::commit`] has the rest.
 pub struct Effect<'b> {
@@ -71,6 +79,60 @@ pub struct Effect<'b> {
     hash: Option<u32>,
     /// The hashes in a tick.
     hashes: &'b [u8],
+    /// From this byte on, `changes` are not in `writes`.
+    dated_at: usize,
+    tail: Tail,
+}
+
+impl Effect<'_> {
+    /// The keys that are written behind `writes`, and stored with the entry's revision.
+    #[doc(hidden)]
+    pub fn dated(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        Written::decode_all(&self.changes[self.dated_at..]).filter_map(|change| match change {
+            Written::Key(key, value) => Some((key, value)),
+            Written::Cleared(..) => None,
+        })
+    }
+
+    /// Takes over the machine's writes, and adds the engine's. `runner` is still before the entry.
+    fn complete<M: Machine>(&mut self, runner: &Runner<M>, tx: Tx<'_>, logged: &Logged<'_>, has_run: bool) {
+        let Effect { writes, changes, head, .. } = self;
+        *writes = tx.writes;
+        *changes = M::WATCHED.map(|prefix| encode_under(prefix, Written::all_of(writes))).unwrap_or_default();
+        self.dated_at = changes.len();
+        let (before, mut id) = (head.dating, logged.id);
+        if let Some(DatedWrites { mut dating, changes: dated, spares_id, refusal }) = tx.dated {
+            if changes.is_empty() {
+                *changes = dated
+            } else {
+                changes.extend(dated)
+            }
+            if !changes.is_empty() {
+                dating.last_change = head.revision;
+            }
+            if let Some(refusal) = refusal {
+                self.reply.clear();
+                reply::begin(head.revision, &mut self.reply);
+                self.reply.extend(refusal);
+            }
+            (head.dating, id) = (Some(dating), id.filter(|_| !spares_id));
+        }
+        if head.version.is_none() {
+            return;
+        }
+        if has_run {
+            self.hash = Some(runner.audit.hash_with(writes, &changes[self.dated_at..]));
+            timers::note(writes, &mut head.next_timer);
+            match before.zip(head.dating) {
+                Some(states) => {
+                    self.tail = head.history.add_dated(states.into(), &runner.tail, changes, writes)
+                }
+                None => head.history.add(head.revision, changes, writes),
+            }
+            ids::remember(head.unix_ms, id, &self.reply, writes);
+        }
+        ids::forget(runner.head.unix_ms, head.unix_ms, writes);
+    }
 }
 
 /// Why an entry has no effect yet.
@@ -101,12 +163,18 @@ fn foreign<M: Machine>() -> FormatError {
 impl<M: Machine> Runner<M> {
     /// The machine of an empty group.
     pub fn new(machine: M) -> Runner<M> {
-        Runner { machine, head: Head::default(), audit: Audit::default() }
+        Runner { machine, head: Head::default(), audit: Audit::default(), tail: Vec::new() }
     }
 
     /// The time of the last entry.
     pub fn unix_ms(&self) -> u64 {
         self.head.unix_ms
+    }
+
+    /// The revisions at which the watched keys were as they are now. The last is that of the last entry.
+    #[doc(hidden)]
+    pub fn revisions(&self) -> std::ops::RangeInclusive<u64> {
+        self.head.dating.map_or(self.head.revision, |dating| dating.last_change)..=self.head.revision
     }
 
     /// The version of the group's state.
@@ -142,7 +210,12 @@ impl<M: Machine> Runner<M> {
         if version != M::VERSION && logged.format == Format::Named {
             versions::read::<M>(M::VERSION, &logged)?; // the version may rise before the entry is stamped
         }
-        Ok(M::only_removes(&versions::read::<M>(version, &logged)?))
+        let command = versions::read::<M>(version, &logged)?;
+        if M::needs_dating(&command) && !logged.is_dated {
+            Err(foreign::<M>())
+        } else {
+            Ok(M::only_removes(&command))
+        }
     }
 
     /// The time at which a tick is due, in milliseconds since 1970.
@@ -201,7 +274,7 @@ impl<M: Machine> Runner<M> {
         let mut head = self.head.after(id.index.0, &logged);
         let (entry, cursors) = (Entry { id, unix_ms: head.unix_ms }, Cursors::new(keys));
         let mut tx = Tx::new(&cursors, head.version.unwrap_or(written_as), entry.unix_ms);
-        tx.has_revisions = head.version.is_some();
+        (tx.has_revisions, tx.dated) = (head.version.is_some(), head.dating.map(DatedWrites::from));
         let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;
@@ -222,29 +295,29 @@ impl<M: Machine> Runner<M> {
             reply::encode(logged.format, head.revision, &said, &mut reply);
             true
         };
-        let (mut writes, mut hash) = (tx.writes, None);
-        let changes =
-            M::WATCHED.map(|prefix| encode_under(prefix, Written::all_of(&writes))).unwrap_or_default();
-        if head.version.is_some() {
-            if has_run {
-                hash = Some(self.audit.hash_with(&writes));
-                timers::note(&writes, &mut head.next_timer);
-                head.history.add(head.revision, &changes, &mut writes);
-                ids::remember(entry.unix_ms, logged.id, &reply, &mut writes);
-            }
-            ids::forget(self.head.unix_ms, entry.unix_ms, &mut writes);
-        }
         let dropped_timer = (!dropped.is_empty()).then(|| Reserved::parts(dropped).1);
-        Ok(Effect { writes, changes, reply, dropped_timer, head, hash, hashes })
+        let (writes, changes, hash, dated_at) = Default::default();
+        let mut effect =
+            Effect { writes, changes, reply, dropped_timer, head, hash, hashes, dated_at, tail: Tail::Stays };
+        effect.complete(self, tx, &logged, has_run);
+        Ok(effect)
     }
 
     /// Takes over the state behind an entry.
     pub fn commit(&mut self, effect: Effect<'_>) {
+        self.commit_whole(effect);
+    }
+
+    /// The same for an effect that still has its changes, which the history of dated keys needs. Returns them.
+    #[doc(hidden)]
+    pub fn commit_whole(&mut self, effect: Effect<'_>) -> Vec<u8> {
         self.head = effect.head;
+        effect.tail.commit(&mut self.tail, self.head.revision, &effect.changes);
         self.audit.compare(effect.hashes, self.head.unix_ms);
         if let Some(hash) = effect.hash {
             self.audit.add(self.head.revision, hash, self.head.unix_ms);
         }
+        effect.changes
     }
 
     /// Appends the answer to a query.
@@ -258,18 +331,27 @@ impl<M: Machine> Runner<M> {
         versions: Versions,
         out: &mut Vec<u8>,
     ) -> Result<(), NotYet> {
+        let page = |prefix: &[u8], after| {
+            self.head.history.page(keys, &self.tail, prefix, after, self.head.revision)
+        };
         match Query::decode::<M>(query) {
             Some(Query::Own(format, bytes)) => match format.decode(bytes) {
                 Ok(query) => {
                     let cursors = Cursors::new(keys);
-                    let answer = self.machine.query(query, &View::new(&cursors, self.version(versions)))?;
+                    let view = View::new(&cursors, self.version(versions));
+                    let answer = match self.head.dating {
+                        Some(dating) => {
+                            self.machine.query_dated(query, &view, &Past { dating, page: &page })?
+                        }
+                        None => self.machine.query(query, &view)?,
+                    };
                     reply::encode(format, self.head.revision, &answer, out);
                 }
                 Err(cause) if format == Format::Named => NoValue::NotKnown(cause).encode(out),
                 Err(_) => {} // postcard has no way to say so, and its handle cannot read an empty answer
             },
             Some(Query::History { after, prefix }) => {
-                let page = self.head.history.page(keys, prefix, after, self.head.revision)?;
+                let page = page(prefix, after)?;
                 reply::begin(self.head.revision, out);
                 page.encode(out);
             }
@@ -280,13 +362,13 @@ impl<M: Machine> Runner<M> {
 
     /// Encodes the state for a checkpoint. It is empty while the time is all of it, as in release 0.2.0.
     pub fn save(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        if self.head.version.is_some() {
-            Format::Named
-                .encode(&(&self.head, &self.audit), &mut bytes)
-                .expect("numbers and lists can be written");
-        }
-        bytes
+        let (Runner { head, audit, tail, .. }, mut bytes) = (self, Vec::new());
+        let written = match (head.version, head.dating) {
+            (None, _) => Ok(()),
+            (_, None) => Format::Named.encode(&(head, audit), &mut bytes),
+            (_, Some(_)) => Format::Named.encode(&(head, audit, serde_bytes::Bytes::new(tail)), &mut bytes),
+        };
+        written.map(|()| bytes).expect("numbers and lists can be written")
     }
 
     /// Takes the state of a checkpoint.
@@ -294,7 +376,7 @@ impl<M: Machine> Runner<M> {
     /// # Errors
     /// The bytes are not from [`Runner::save`]. Nothing has changed.
     pub fn restore(&mut self, unix_ms: u64, saved: &[u8]) -> Result<(), FormatError> {
-        (self.head, self.audit) =
+        SavedRunner(self.head, self.audit, self.tail) =
             if saved.is_empty() { Default::default() } else { Format::Named.decode(saved)? };
         self.head.unix_ms = unix_ms;
         Ok(())
@@ -309,6 +391,11 @@ impl Head {
         // Postcard entries have left no history, and may have set timers.
         if self.version.is_none() && version.is_some() && self.unix_ms > 0 {
             (head.history, head.next_timer) = (History::behind(index - 1), Some(timers::first_key()));
+        }
+        if logged.is_dated && self.dating.is_none() {
+            // A checkpoint of postcard entries has no revision.
+            let since = if self.version.is_none() && self.unix_ms > 0 { index - 1 } else { self.revision };
+            head.dating = Some(Dating { since, last_change: since, history_bytes: None });
         }
         head
     }

@@ -1,5 +1,6 @@
 //! The keys of a group as its machine sees them.
 
+mod dated;
 mod items;
 mod key;
 mod ranges;
@@ -11,9 +12,10 @@ mod tests;
 mod tx;
 mod writes;
 
+pub use dated::{DatedWrites, Dating, MISSING, Revisions, UNDATED};
 pub use items::Items;
 pub use key::{Key, KeyPrefix};
-pub use ranges::{Ends, KeyRange, Prefix};
+pub use ranges::{Ends, KeyRange, Prefix, Span};
 pub(crate) use source::Cursors;
 pub use source::{Keys, NotYet, Walk};
 pub use table::{Rows, Table};

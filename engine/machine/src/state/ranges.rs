@@ -38,14 +38,19 @@ impl KeyRange for RangeFull {
 }
 
 /// The keys from `start` up to, and without, `end`. `None`: all that follow.
-pub(super) struct Span {
-    pub(super) start: Vec<u8>,
-    pub(super) end: Option<Vec<u8>>,
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub struct Span {
+    /// The first key.
+    #[serde(with = "serde_bytes")]
+    pub start: Vec<u8>,
+    /// The key behind the last.
+    #[serde(with = "serde_bytes")]
+    pub end: Option<Vec<u8>>,
 }
 
 impl Span {
     /// The span of a range, without the empty key, which belongs to the engine.
-    pub(super) fn of((from, to): Ends<'_>) -> Span {
+    pub fn of((from, to): Ends<'_>) -> Span {
         let start = match from {
             Bound::Unbounded | Bound::Included([]) => vec![0],
             Bound::Included(key) => key.to_vec(),
@@ -59,16 +64,23 @@ impl Span {
         Span { start, end }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether it has this key.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
+    }
+
+    /// Whether it can have no key.
+    pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    pub(super) fn ends(&self) -> Ends<'_> {
+    /// Its bounds.
+    pub fn ends(&self) -> Ends<'_> {
         (Bound::Included(&self.start), self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
     }
 
     /// The parts that lie outside some ascending spans, ascending.
-    pub(super) fn without(&self, holes: &[(&[u8], Option<&[u8]>)]) -> Vec<Span> {
+    pub fn without(&self, holes: &[(&[u8], Option<&[u8]>)]) -> Vec<Span> {
         let starts = [Some(&self.start[..])].into_iter().chain(holes.iter().map(|(_, end)| *end));
         let ends = holes.iter().map(|(start, _)| Some(*start)).chain([None]);
         let part = |(start, end): (Option<&[u8]>, Option<&[u8]>)| {

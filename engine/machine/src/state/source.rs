@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
+use super::dated::{MISSING, Revisions, UNDATED};
 use super::ranges::Ends;
 
 /// Some of what was looked for is not in memory yet: the engine loads it, drops what the machine says, and asks it again.
@@ -29,6 +30,18 @@ pub trait Keys {
 
     /// Counts one read or write of a machine. A replica pauses long work here.
     fn count_step(&self) {}
+
+    /// The revision that a key is stored with.
+    #[doc(hidden)]
+    fn revision(&self, key: &[u8]) -> Result<u64, NotYet> {
+        Ok(self.value(key)?.map_or(MISSING, |_| UNDATED))
+    }
+
+    /// The same for the keys of a range that is not empty.
+    #[doc(hidden)]
+    fn revisions(&self, ends: Ends<'_>) -> Revisions<'_> {
+        Box::new(self.walk(ends, false).map(|item| item.map(|(key, _)| (key, UNDATED))))
+    }
 }
 
 impl Keys for BTreeMap<Vec<u8>, Vec<u8>> {

@@ -1,5 +1,6 @@
 //! The views through which a machine reads and changes its keys.
 
+use super::dated::DatedWrites;
 use super::items::Items;
 use super::key::Key;
 use super::ranges::{Ends, KeyRange, Prefix, Span};
@@ -32,6 +33,12 @@ impl<'a> View<'a> {
     /// The machine's version that is in force in this group.
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// The keys without the writes of the present command.
+    #[doc(hidden)]
+    pub fn stored(&self) -> &'a dyn Keys {
+        self.source.keys()
     }
 
     /// The value of a key.
@@ -74,11 +81,14 @@ pub struct Tx<'a> {
     version: u32,
     unix_ms: u64,
     pub(crate) has_revisions: bool,
+    /// `None`: the group does not date its keys.
+    #[doc(hidden)]
+    pub dated: Option<DatedWrites>,
 }
 
 impl<'a> Tx<'a> {
     pub(crate) fn new(cursors: &'a Cursors<'_>, version: u32, unix_ms: u64) -> Tx<'a> {
-        Tx { source: cursors, writes: Writes::default(), version, unix_ms, has_revisions: true }
+        Tx { source: cursors, writes: Writes::default(), version, unix_ms, has_revisions: true, dated: None }
     }
 
     /// The machine's version that is in force for this entry, alike on every replica. Behaviour that is new in a version waits
@@ -225,6 +235,10 @@ impl Keys for Tx<'_> {
 
     fn count_step(&self) {
         self.source.keys().count_step();
+    }
+
+    fn revision(&self, key: &[u8]) -> Result<u64, NotYet> {
+        self.source.keys().revision(key)
     }
 }
 

@@ -38,7 +38,8 @@ impl Writes {
     }
 
     /// Deletes the keys from `start` up to `end`.
-    pub(crate) fn clear(&mut self, start: Vec<u8>, end: Option<Vec<u8>>) {
+    #[doc(hidden)]
+    pub fn clear(&mut self, start: Vec<u8>, end: Option<Vec<u8>>) {
         let mut span = Span { start, end };
         if span.is_empty() {
             return;

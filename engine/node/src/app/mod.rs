@@ -20,6 +20,7 @@
 
 pub mod bundle;
 mod locks;
+mod read_snapshots;
 pub mod rounds;
 mod setup;
 mod storage;
@@ -37,6 +38,8 @@ use crate::base::serial::Serial;
 use rounds::{RoundBundle, Shares};
 
 pub use locks::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
+pub(crate) use read_snapshots::{Bounds, OnShard};
+pub use read_snapshots::{Demand, ReadSnapshots};
 pub use setup::{Admission, Setup, SharedSetup, Valid};
 pub use storage::{HEAD_KEY, Head, Storage, Stored};
 pub use versions::SharedVersions;
@@ -52,6 +55,9 @@ pub type Apps = Arc<dyn Fn(GroupId) -> Box<dyn App> + Send + Sync>;
 pub trait App: Storage + 'static {
     /// Takes the versions of the cluster's machine, if it [has versions](Storage::logs_versions).
     fn share_versions(&mut self, _versions: &Arc<SharedVersions>) {}
+
+    /// Takes the place where it offers read snapshots, under the same condition.
+    fn share_snapshots(&mut self, _snapshots: &Arc<ReadSnapshots>) {}
 
     /// Why this program cannot go on from the present state, if it knows.
     fn objection(&self) -> Option<String> {

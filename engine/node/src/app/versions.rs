@@ -11,6 +11,8 @@ pub struct SharedVersions {
     /// The version in force once `are_logged` holds. Until then that is `first`.
     current: AtomicU32,
     are_logged: AtomicBool,
+    /// The cluster's level allows [dated keys](crate::base::level::DATING).
+    pub(crate) may_date: AtomicBool,
 }
 
 impl SharedVersions {

@@ -76,3 +76,6 @@ pub(crate) const EARLY_BUSY: Feature = Feature { what: "an early refusal of a st
 
 /// Requests and entries with the commands of many connections.
 pub const BUNDLES: Feature = Feature { what: "a bundle of commands", needs: Level(4) };
+
+/// The map's keys are stored with their revisions. Its transactions and read snapshots rest on that.
+pub const DATING: Feature = Feature { what: "a transaction or snapshot of a map", needs: Level(4) };

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use machine::run::Versions;
+use raft::GroupId;
 
 use super::Directory;
+use crate::app::ReadSnapshots;
 use crate::app::SharedVersions;
-use crate::base::level::VERSIONS;
+use crate::base::level::{DATING, VERSIONS};
 use crate::data_dir::MachineId;
 use crate::members::{Lineage, Program};
 
@@ -19,25 +21,33 @@ pub struct MachineFacts {
     pub has_versions: bool,
     /// The versions of the cluster's machine.
     pub versions: Arc<SharedVersions>,
+    /// The read snapshots of each group, by its number. Only a machine with versions has any.
+    snapshots: Vec<Arc<ReadSnapshots>>,
     /// It has been compared with the cluster's in this start.
     pub(crate) is_compared: AtomicBool,
 }
 
 impl MachineFacts {
     /// The facts of a program with the machine `own`, whose directory names `stored`.
-    pub(crate) fn new(own: &MachineId, has_versions: bool, stored: &MachineId) -> MachineFacts {
+    pub(crate) fn new(own: &MachineId, has_versions: bool, stored: &MachineId, groups: u32) -> MachineFacts {
         let versions = Arc::new(SharedVersions::default());
         let (first, current) =
             if has_versions { (stored.first.unwrap_or(stored.version), stored.version) } else { (0, 0) };
         versions.adopt(Versions { first, current, are_logged: has_versions && stored.first.is_some() });
         let program =
             Program { version: own.version, data: Lineage { first, current, name: own.name.clone() } };
-        MachineFacts { program, has_versions, versions, is_compared: AtomicBool::new(false) }
+        let snapshots = (0..=groups).filter(|_| has_versions).map(|_| Arc::default()).collect();
+        MachineFacts { program, has_versions, versions, snapshots, is_compared: AtomicBool::new(false) }
     }
 
     /// The machine's name. It is empty for a `StateMachine` without one.
     pub fn name(&self) -> &str {
         &self.program.data.name
+    }
+
+    /// The read snapshots of a group.
+    pub fn snapshots(&self, group: GroupId) -> Option<&Arc<ReadSnapshots>> {
+        self.snapshots.get(group.0 as usize)
     }
 
     /// Whether nodes compare it.
@@ -63,5 +73,10 @@ impl Directory {
     /// Whether handles may use the named format.
     pub fn takes_named(&self) -> bool {
         self.level() >= VERSIONS.needs || self.machine.versions.get().are_logged
+    }
+
+    /// Whether a request to a [`Machine`](machine::Machine) needs a higher level than this node knows of.
+    pub fn lacks_level_for(&self, request: &[u8]) -> bool {
+        machine::call::request::needs_dating(request) && self.level() < DATING.needs
     }
 }

@@ -151,6 +151,7 @@ impl Directory {
     /// Records a level that group 0 has announced.
     pub fn raise_level(&self, level: Level) {
         self.level.fetch_max(level.0, Ordering::Relaxed);
+        self.machine.versions.may_date.fetch_or(level >= crate::base::level::DATING.needs, Ordering::Relaxed);
     }
 
     /// Whether the cluster's level allows to write something that older releases do not know. See [`crate::base::level`].

@@ -215,6 +215,14 @@ metrics! {
         blocks_misses_total: Counter, "lookups that did; a GET counts once for each file from which it loads a block";
         blocks_waits_total: Counter, "times that a group has waited for blocks. If this grows while `blocks_bytes` is at its limit, give the node more memory";
     }
+    "Read snapshots"
+    "These are the snapshots and transactions of a program's `Map`." {
+        read_snapshots: Gauge, "the revisions that are open on this node";
+        read_snapshot_oldest_seconds: Greatest, "the age of the oldest. If this keeps growing, the program has forgotten one";
+        read_snapshots_memory_bytes: Gauge, "memory that only they keep";
+        read_snapshots_disk_bytes: Gauge, "files that only they keep";
+        read_snapshots_revoked_total: Counter, "revisions that the node has revoked, because they kept too much";
+    }
     "Compactions"
     "Flushes write sorted files, and compactions merge them. The bytes of both over `log_written_bytes_total` tell how much they write for each byte of the log, which compression can bring below 1." {
         files_bytes: Gauge, "the size of the sorted files that hold the groups' keys";

@@ -1,25 +1,29 @@
 //! A program's [`Machine`] as the [application](crate::app) of a replica: its [`Runner`] over the store.
 
+mod snapshots;
 #[cfg(test)]
 mod tests;
 
 use std::cell::Cell;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use machine::call::changes::News;
+use machine::call::reading::{front, split};
 use machine::call::{put_sized, request, take, take_sized};
 use machine::run::{Effect, Halt, Runner, Versions};
-use machine::{Ends, Keys, Machine, NotYet, Walk};
+use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk};
 use raft::EntryId;
 use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Store};
 
+use self::snapshots::Offers;
 use crate::app::{
-    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Matter, Pass, Ran, SharedVersions, Status,
-    Stored, Verdict,
+    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Matter, Pass, Ran, ReadSnapshots,
+    SharedVersions, Status, Stored, Verdict,
 };
 
-/// The byte in front of each value in the store, and of a head that has only the time.
+/// The byte in front of each undated value in the store, and of a head that has only the time.
 const VALUE: u8 = 1;
 /// The first byte of a head that has the state of the runner.
 const RUNNER_HEAD: u8 = 2;
@@ -44,21 +48,49 @@ pub struct Ordered<M> {
     /// `None`: a program calls it by hand, and takes no news.
     versions: Option<Arc<SharedVersions>>,
     news: News,
+    /// `None`: it gives no read snapshots.
+    offers: Option<Offers>,
     /// Why the last entry was not applied.
     refusal: Option<String>,
 }
 
-/// A store without the byte in front of its values, and the steps that the present call has taken.
+/// A store without the bytes in front of its values, and the steps that the present call has taken.
 struct Values(Store, Cell<u32>);
+
+impl Values {
+    /// Gives a key a value behind `front`, or deletes it.
+    fn write(&mut self, key: &[u8], front: &[u8], value: Option<&[u8]>) {
+        self.count_step();
+        self.0.tidy_sealed(1, key.len() + value.map_or(0, <[u8]>::len));
+        match value {
+            Some(value) => self.0.put(key, (front, value), |_| ()),
+            None => self.0.delete(key),
+        }
+    }
+}
 
 impl Keys for Values {
     fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, NotYet> {
-        Ok(self.0.get(key)?.map(|value| &value[1..]))
+        Ok(self.0.get(key)?.map(|value| split(value).1))
     }
 
     fn walk(&self, ends: Ends<'_>, descending: bool) -> Walk<'_> {
         let items = self.0.range(ends, descending).inspect(|_| self.count_step());
-        Box::new(items.map(|item| item.map(|(key, value)| (key, &value[1..]))))
+        Box::new(items.map(|item| item.map(|(key, value)| (key, split(value).1))))
+    }
+
+    fn revision(&self, key: &[u8]) -> Result<u64, NotYet> {
+        self.count_step();
+        Ok(self.0.get(key)?.map_or(MISSING, |value| split(value).0))
+    }
+
+    fn revisions(&self, ends: Ends<'_>) -> Revisions<'_> {
+        Box::new(
+            self.0
+                .briefs(ends)
+                .inspect(|_| self.count_step())
+                .map(|item| item.map(|(key, brief)| (key, split(brief.front).0))),
+        )
     }
 
     #[inline]
@@ -74,7 +106,7 @@ impl<M: Machine> From<M> for Ordered<M> {
     fn from(machine: M) -> Ordered<M> {
         let (store, news) =
             (Values(Store::new(ROWS_BYTES_MAX), Cell::new(0)), News { has_gap: true, entries: Vec::new() });
-        Ordered { runner: Runner::new(machine), store, versions: None, news, refusal: None }
+        Ordered { runner: Runner::new(machine), store, versions: None, news, offers: None, refusal: None }
     }
 }
 
@@ -128,6 +160,13 @@ impl<M: Machine> App for Ordered<M> {
         self.versions = Some(Arc::clone(versions));
     }
 
+    fn share_snapshots(&mut self, snapshots: &Arc<ReadSnapshots>) {
+        if M::IS_DATED {
+            self.store.0.allow_snapshots();
+            self.offers = Some(Offers::new(Arc::clone(snapshots)));
+        }
+    }
+
     fn objection(&self) -> Option<String> {
         self.refusal.clone().or_else(|| self.runner.objection(self.versions()))
     }
@@ -141,6 +180,9 @@ impl<M: Machine> App for Ordered<M> {
     }
 
     fn stamp(&self, request: &mut [u8], unix_ms: u64) -> bool {
+        if M::IS_DATED && self.versions.as_ref().is_some_and(|versions| versions.may_date.load(Relaxed)) {
+            request::date(request);
+        }
         request::stamp(request, unix_ms, self.runner.in_force(self.versions()))
     }
 
@@ -180,22 +222,23 @@ impl<M: Machine> App for Ordered<M> {
                 return Ran::Unknown;
             }
         };
+        if let Some(offers) = &mut self.offers {
+            offers.before_entry(&mut self.store.0, *self.runner.revisions().end());
+        }
         cleared.commit(&mut self.store.0, id.index);
         for (key, value) in std::mem::take(&mut effect.writes.keys) {
-            self.store.count_step();
-            match value {
-                Some(value) => self.store.0.put(&key, (&[VALUE], &value), |_| ()),
-                None => self.store.0.delete(&key),
-            }
+            self.store.write(&key, &[VALUE], value.as_deref());
         }
+        let front = front(id.index.0);
+        effect.dated().for_each(|(key, value)| self.store.write(key, &front[..front[0].into()], value));
         if let Some(name) = effect.dropped_timer {
             tracing::warn!(timer = %name.escape_ascii(), entry = %id, "drops a timer of a skipped entry, as it panics");
         }
         reply.extend_from_slice(&effect.reply);
-        if self.versions.is_some() && !effect.changes.is_empty() {
-            self.news.entries.push((id.index.0, std::mem::take(&mut effect.changes)));
+        let changes = self.runner.commit_whole(effect);
+        if self.versions.is_some() && !changes.is_empty() {
+            self.news.entries.push((id.index.0, changes));
         }
-        self.runner.commit(effect);
         Ran::Done
     }
 
@@ -206,6 +249,12 @@ impl<M: Machine> App for Ordered<M> {
     fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
         if !in_task {
             return Ran::NeedsTask;
+        }
+        if let Some(offers) = &self.offers
+            && let Some(query) = request::as_snapshot::<M>(query)
+        {
+            offers.answer(&self.store.0, self.runner.revisions(), query, reply);
+            return Ran::Done;
         }
         // A missing block has been requested: the engine drops this answer, and asks again.
         let _not_yet = self.runner.query(self.keys(), query, self.versions(), reply);
@@ -220,6 +269,9 @@ impl<M: Machine> App for Ordered<M> {
     }
 
     fn take_events(&mut self) -> Option<Events> {
+        if let Some(offers) = &mut self.offers {
+            offers.end_turn(&mut self.store.0, *self.runner.revisions().end());
+        }
         self.news.has_gap &= !runtime::mutant!("machine.gap_untold");
         let has_news = self.versions.is_some() && (self.news.has_gap || !self.news.entries.is_empty());
         has_news.then(|| Box::new(std::mem::take(&mut self.news)) as Events)
@@ -231,9 +283,9 @@ impl<M: Machine> Stored for Ordered<M> {
     const HAS_VERSIONS: bool = true;
     const CHECK: CheckEntry = |key, value| match (key, value) {
         (HEAD_KEY, head) => decode_head(head).map(|_| ()),
-        (_, [VALUE, ..]) => Ok(()),
+        (_, [front @ VALUE..=9, ..]) if usize::from(*front) <= value.len() => Ok(()),
         (_, value) if snapshot::is_deleted(value) => Ok(()),
-        _ => Err(RestoreError::new("a value of the map begins with a one")),
+        _ => Err(RestoreError::new("a value of the map begins with its revision")),
     };
 
     fn save_head(&self) -> Vec<u8> {

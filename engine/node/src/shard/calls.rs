@@ -83,7 +83,8 @@ impl Calls {
         while let Some((request, fallback)) = self.held.pop_front() {
             let ReplyTo::Handle { call } = request.head.reply_to else { unreachable!("`take` made it") };
             let head = RequestHead { deadline: turn.now + turn.settings.options.deadline, ..request.head };
-            match fallback.as_ref().filter(|_| !takes_named) {
+            match fallback.as_ref().filter(|_| !takes_named || turn.directory.lacks_level_for(&request.bytes))
+            {
                 None => requests.push(Request { head, ..request }),
                 Some(fallback) if has_level => match fallback.choose() {
                     Some(bytes) => requests.push(Request { head, bytes }),

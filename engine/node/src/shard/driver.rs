@@ -35,7 +35,7 @@ pub(crate) struct ShardStart {
     pub(crate) settings: ShardSettings,
     pub(crate) places: Places,
     pub(crate) client_listeners: Vec<std::net::TcpListener>,
-    pub(crate) peer_listener: std::net::TcpListener,
+    pub(crate) peer_listener: Option<std::net::TcpListener>,
     pub(crate) machines: Machines,
     pub(crate) fronts: Fronts,
     pub(crate) fatal: FatalHook,
@@ -81,7 +81,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
     };
     let listeners = Listeners {
         clients: start.client_listeners.into_iter().map(|listener| ring.listen(listener)).collect(),
-        peer: ring.listen(start.peer_listener),
+        peer: start.peer_listener.map(|listener| ring.listen(listener)),
     };
     if start.ready.send(Ok((shard_number, sender))).is_err() {
         return; // the engine gave up starting
@@ -129,7 +129,7 @@ async fn choose_sync_mode(disk: &RealDisk, places: &Places) {
 
 struct Listeners {
     clients: Vec<ListenerId>,
-    peer: ListenerId,
+    peer: Option<ListenerId>,
 }
 
 /// The least time between two calls of [`nudge_allocator`]. An idle shard does not wake for it.
@@ -265,7 +265,7 @@ impl Driver {
                     return;
                 }
             }
-            Event::Accepted { listener, socket } if listener == self.listeners.peer => {
+            Event::Accepted { listener, socket } if Some(listener) == self.listeners.peer => {
                 self.sockets.accept_peer(socket);
                 Input::PeerAccepted { socket }
             }

@@ -306,6 +306,11 @@ impl Host<'_> {
         self.peers.queue_messages(number, group, raft);
     }
 
+    /// Has this turn take the events of a group's replica, even if that is idle.
+    pub fn visit(&mut self, group: GroupId) {
+        self.groups.number_of(group).into_iter().for_each(|number| self.groups.mark_dirty(number));
+    }
+
     /// Ends the scripts that run on this shard, and counts them.
     pub fn kill_scripts(&mut self) -> u64 {
         self.groups.kill_scripts()

@@ -649,6 +649,9 @@ impl<D: Disk> Shard<D> {
         turn.metrics().record_log(&log.stats());
         turn.publish_machine_time();
         self.applier().measure();
+        if self.turn.directory.machine.has_versions {
+            self.applier().review_snapshots();
+        }
         self.store.publish_sizes(&self.turn, &self.groups);
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();

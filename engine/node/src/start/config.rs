@@ -40,6 +40,8 @@ pub struct Config {
     /// The node shares its process: a new one has one shard and one group, no shard is tied to a core, and peers on other hosts
     /// need a secret.
     pub shares_process: bool,
+    /// The node is the only one of its cluster, and does not listen at its peer address.
+    pub is_solitary: bool,
     /// The backup or stopped node that a new directory is made from.
     pub restore_from: Option<std::path::PathBuf>,
     /// Looks the names of peers up.
@@ -74,6 +76,7 @@ impl From<Options> for Config {
             machine: MachineId { name: String::new(), version: 0, first: None },
             has_versions: false,
             shares_process: false,
+            is_solitary: false,
             restore_from: None,
             names: Arc::new(SystemNames),
             segment_bytes: SEGMENT_BYTES,
@@ -197,6 +200,15 @@ impl Config {
             return Err(StartError::Settings(wrong.clone()));
         }
         let options = &self.options;
+        if self.is_solitary
+            && matches!(Identity::read(&options.data), Ok(Some(identity)) if identity.cluster.is_some())
+            && crate::data_dir::has_peers(&options.data)
+        {
+            return Err(StartError::DataDir(format!(
+                "{} is one node of a cluster of several: start it with Engine::embedded and its peers",
+                options.data.display()
+            )));
+        }
         let given = Given {
             options,
             names: BUILDER,

@@ -66,7 +66,12 @@ impl Prepared {
             addresses,
             credentials.access(config.options.insecure, setup, passwords),
         );
-        directory.machine = MachineFacts::new(&config.machine, config.has_versions, &stored_machine(config)?);
+        directory.machine = MachineFacts::new(
+            &config.machine,
+            config.has_versions,
+            &stored_machine(config)?,
+            identity.groups,
+        );
         directory.tls.0 = credentials.tls.clone();
         let directory = Arc::new(directory);
         directory.raise_level(identity.level);
@@ -78,10 +83,13 @@ impl Prepared {
 
     /// The maker of the node's machines.
     pub(crate) fn machines(&self, config: &Config, apps: Apps) -> Machines {
-        let versions = config.has_versions.then(|| Arc::clone(&self.directory.machine.versions));
+        let directory = Arc::clone(&self.directory);
         let apps = Arc::new(move |group| {
             let mut app = apps(group);
-            versions.iter().for_each(|versions| app.share_versions(versions));
+            if let Some(snapshots) = directory.machine.snapshots(group) {
+                app.share_versions(&directory.machine.versions);
+                app.share_snapshots(snapshots);
+            }
             app
         });
         Machines { apps, setup: config.protocol.setup.clone() }

@@ -98,7 +98,7 @@ impl Running {
             let start = ShardStart {
                 places,
                 client_listeners,
-                peer_listener: listen(peer, shard, "peers")?,
+                peer_listener: listen_for_peers(&config, peer, shard)?,
                 machines: machines.clone(),
                 fronts: Arc::clone(&prepared.fronts),
                 fatal: Arc::clone(&config.fatal),
@@ -222,7 +222,6 @@ fn serve_pages(address: SocketAddr, directory: &Arc<Directory>) -> Result<Pages,
     pages.map_err(|source| StartError::Bind { address, purpose: "pages", shard: 0, source })
 }
 
-/// Binds a shard's client addresses. The first must succeed; the others are optional.
 /// Gives each shard the mailboxes of all.
 fn connect_shards(mailboxes: &[Arc<MailboxSender<ShardMessage>>]) {
     for mailbox in mailboxes {
@@ -239,10 +238,21 @@ fn check_ports(config: &Config, shards: u16) -> Result<(), StartError> {
     let (peer, clients) =
         (super::listening(config, &addresses)?, resolved("client", config.options.client.as_ref())?);
     (0..shards).try_for_each(|shard| {
-        listen_for_clients(&clients, shard, "clients").and_then(|_| listen(peer, shard, "peers")).map(drop)
+        listen_for_clients(&clients, shard, "clients")
+            .and_then(|_| listen_for_peers(config, peer, shard))
+            .map(drop)
     })
 }
 
+fn listen_for_peers(
+    config: &Config,
+    base: SocketAddr,
+    shard: u16,
+) -> Result<Option<TcpListener>, StartError> {
+    (!config.is_solitary).then(|| listen(base, shard, "peers")).transpose()
+}
+
+/// Binds a shard's client addresses. The first must succeed; the others are optional.
 fn listen_for_clients(
     addresses: &[SocketAddr],
     shard: u16,

@@ -1,5 +1,6 @@
 //! A service over its years: versions, clients, backups, and the programs of the guide.
 
+mod backend;
 mod clients;
 mod guide;
 mod long_work;

@@ -116,6 +116,20 @@ impl Memtable {
         self.len == 0
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The first item from a segment and a slot on, in a memtable of one partition. `place` moves behind it.
+    pub(super) fn next_unsorted(&self, place: &mut (usize, usize)) -> Option<&Item> {
+        loop {
+            match self.partitions.first()?.segments.get(place.0)?.next_unsorted(&mut place.1) {
+                None => *place = (place.0 + 1, 0),
+                item => return item,
+            }
+        }
+    }
+
     /// About how much memory the items take.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
@@ -224,6 +238,17 @@ impl Memtable {
             at = partition.segment(spot.prefix, item.key());
         }
         self.with_segment((number, at), |segment| segment.insert(spot.hash, item));
+    }
+
+    /// Takes an item of the layer above. A tombstone that then hides nothing is dropped.
+    pub(super) fn absorb(&mut self, spot: Spot, newer: Item) {
+        let Some(mut item) = self.remove(&Sought { key: newer.key(), spot }) else {
+            return self.insert(spot, newer);
+        };
+        item.replace(newer);
+        if item.is_live() || item.covers() {
+            self.insert(spot, item);
+        }
     }
 
     /// Moves its items from one partition into all.

@@ -1,6 +1,7 @@
 //! Scripts for programs that embed their nodes. Each machine runs a program of its own, which calls the library's real handles.
 
 pub mod locks;
+pub mod map_transactions;
 pub mod updates;
 
 use std::sync::{Arc, mpsc};

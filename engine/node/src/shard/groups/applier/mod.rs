@@ -5,6 +5,7 @@
 
 mod busy;
 mod dataset;
+mod read_snapshots;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -305,6 +305,7 @@ impl<D: Disk> Checkpoints<D> {
         let part = u128::from(self.caches_bytes) * weight(turn.shard)
             / (0..turn.directory.placement.shards).map(weight).sum::<u128>();
         cache.set_bytes_max(u64::try_from(part).unwrap_or(u64::MAX));
+        cache.review_readers();
         let (hits, misses) = cache.lookups().hits_and_misses();
         metrics.blocks_bytes.set(cache.bytes());
         metrics.blocks_hits_total.set(hits.max(metrics.blocks_hits_total.get()));

@@ -1,17 +1,22 @@
-//! The lists of the keys that the last entries have changed, for [`Watch::changes`](super::Watch::changes). They have no
+//! The lists of the keys that the last entries have changed, for [`Watch::changes`](crate::map::Watch::changes). They have no
 //! values, so they reach further back than the group's history where values are large.
+//!
+//! Only a map from before feature level 4 has them, until its program bounds the history. Any other answers from the history.
 
 use std::collections::HashSet;
 
-use machine::{Key, NotYet, Tx, View};
+use machine::call::changes::{Past, Written};
+use machine::{Dating, Key, NotYet, Span, Tx, View};
 use serde_bytes::ByteBuf;
 
-use super::command::Pair;
-use super::machine::{ANSWER_BYTES, Found};
-use super::writing::own;
+use super::{ANSWER_BYTES, Found};
+use crate::map::command::Pair;
+use crate::map::keys::own;
 
 /// The lists begin so, before their [`Place`].
 const CHANGED: u8 = b'l';
+/// The large ranges that an entry has deleted stand behind this and its index.
+const CLEARED: u8 = b'm';
 /// The number of entries before the last change whose lists are kept.
 const HISTORY: u64 = 65_536;
 /// The number of entries between two removals of older lists.
@@ -35,6 +40,29 @@ fn index_of(bytes: &[u8]) -> u64 {
     u64::from_key(bytes).unwrap_or(0)
 }
 
+pub(super) fn has_lists(dating: Dating) -> bool {
+    dating.since > 0 && dating.history_bytes.is_none()
+}
+
+fn is_listed(tx: &Tx<'_>) -> bool {
+    tx.dated.as_ref().is_none_or(|dated| has_lists(dated.dating))
+}
+
+/// Drops all lists.
+pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), NotYet> {
+    if is_listed(tx) { tx.delete_range([CHANGED]..[CLEARED + 1]) } else { Ok(()) }
+}
+
+/// Lists the range with this number among those that an entry deletes.
+pub(super) fn note_cleared(index: u64, number: u64, span: &Span, tx: &mut Tx<'_>) {
+    if is_listed(tx) {
+        tx.put(
+            (CLEARED, index, number).to_key(),
+            postcard::to_stdvec(span).expect("two keys can be written"),
+        );
+    }
+}
+
 /// The number of an entry's next change.
 pub(super) fn count(index: u64, tx: &Tx<'_>) -> Result<usize, NotYet> {
     let last = tx.range_back(list_at((index, 0))..list_at((index + 1, 0))).next().transpose()?;
@@ -43,8 +71,14 @@ pub(super) fn count(index: u64, tx: &Tx<'_>) -> Result<usize, NotYet> {
 
 /// Lists the keys of some changes of an entry, from the number `first` on.
 pub(super) fn note(index: u64, first: usize, changes: &[Pair], tx: &mut Tx<'_>) -> Result<(), NotYet> {
+    if !is_listed(tx) {
+        return Ok(());
+    }
     if index >= tx.get(KEPT_FROM)?.map_or(0, index_of) + HISTORY + DROPPED_AT_ONCE {
         tx.delete_range(list_at((0, 0))..list_at((index - HISTORY, 0)))?;
+        if tx.dated.is_some() {
+            tx.delete_range(vec![CLEARED]..(CLEARED, index - HISTORY).to_key())?;
+        }
         tx.put(KEPT_FROM, (index - HISTORY).to_key());
     }
     for (number, some) in (first..).step_by(LIST_KEYS).zip(changes.chunks(LIST_KEYS)) {
@@ -67,6 +101,13 @@ pub(super) fn changes(prefix: &[u8], from: Place, view: &View<'_>) -> Result<Fou
     if from.0 < kept_from {
         return Ok(Found::TooOld(kept_from - 1));
     }
+    for cleared in view.range((CLEARED, from.0).to_key()..vec![CLEARED + 1]) {
+        let (key, span) = cleared?;
+        let Span { start, end } = postcard::from_bytes(span).expect("spans are written by `apply`");
+        if Written::Cleared(&start, end.as_deref()).concerns(prefix) {
+            return Ok(Found::TooOld(index_of(&key[1..9])));
+        }
+    }
     let (mut found, mut looked_at, mut next) = (Vec::new(), 0, from);
     for list in view.range(list_at(from)..vec![CHANGED + 1]) {
         let (key, keys) = list?;
@@ -83,9 +124,44 @@ pub(super) fn changes(prefix: &[u8], from: Place, view: &View<'_>) -> Result<Fou
             .map(|number| (index, number))
             .zip(keys)
             .filter(|(place, key)| *place >= from && key.starts_with(prefix));
-        found.extend(wanted.map(|(place, key)| (place, key, view.get(own(key)))));
+        found.extend(wanted);
         next = (index + 1, 0);
     }
+    with_values(found, next, view)
+}
+
+/// The same from the history. That does not name the keys of a large deleted range, so a watch ends there.
+pub(super) fn from_history(
+    prefix: &[u8],
+    from: Place,
+    view: &View<'_>,
+    past: &Past<'_>,
+) -> Result<Found, NotYet> {
+    let after = from.0.saturating_sub(1);
+    let page = (past.page)(&own(prefix), after)?;
+    if after < page.forgotten {
+        return Ok(Found::TooOld(page.forgotten));
+    }
+    let (mut found, mut next) = (Vec::new(), from.max((page.reaches + 1, 0)));
+    for (index, changes) in &page.entries {
+        let key_of = |change| if let Written::Key([_, key @ ..], _) = change { Some(key) } else { None };
+        match Option::<Vec<_>>::from_iter(Written::decode_all(changes).map(key_of)) {
+            Some(keys) if found.len() < LOOKED_AT_MAX && (from.1 == 0 || *index == from.0) => {
+                found.extend((0..).map(|number| (*index, number)).zip(keys).skip(from.1))
+            }
+            None if found.is_empty() => return Ok(Found::TooOld(*index)),
+            _ => {
+                next = (*index, 0);
+                break;
+            }
+        }
+    }
+    with_values(found, next, view)
+}
+
+/// The first of these keys with their present values, each once. `next` is the place behind all.
+fn with_values(keys: Vec<(Place, &[u8])>, next: Place, view: &View<'_>) -> Result<Found, NotYet> {
+    let found = Vec::from_iter(keys.into_iter().map(|(place, key)| (place, key, view.get(own(key)))));
     let (mut changed, mut known, mut bytes) = (Vec::new(), HashSet::new(), 0);
     for (place, key, value) in found.into_iter().filter(|(_, key, _)| known.insert(*key)) {
         if bytes >= ANSWER_BYTES {

@@ -1,15 +1,22 @@
 //! The map's machine, and its queries.
 
+mod changed;
+mod reservations;
+mod transactions;
+mod writing;
+
 use std::ops::Bound;
 
+use machine::call::changes::Past;
 use machine::call::token_floor;
 use machine::{Entry, Key as _, Machine, NotYet, Tx, View};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::changed::{self, Place};
-use super::command::{Commit, Pair};
-use super::writing::{self, DATA, own};
+use self::changed::Place;
+pub(super) use self::reservations::RESERVED_MAX;
+use super::keys::{DATA, own};
+use crate::map::command::{Commit, Pair};
 
 /// An answer ends with the key that brings it to this size. The handle asks for the rest.
 pub(super) const ANSWER_BYTES: usize = 8 << 20;
@@ -116,13 +123,20 @@ fn own_range(from: Bound<Key>, to: Bound<Key>) -> (Bound<Vec<u8>>, Bound<Vec<u8>
 impl Machine for MapMachine {
     const NAME: &'static str = token_floor::MACHINE;
     const WATCHED: Option<&'static [u8]> = Some(&[DATA]);
+    const IS_DATED: bool = true;
     type Command = Commit;
     type Reply = bool;
     type Query = Question;
     type Answer = Found;
 
     fn only_removes(commit: &Commit) -> bool {
-        !commit.grants() && commit.changes.iter().all(|(_, value)| value.is_none())
+        !commit.grants()
+            && commit.adds().next().is_none()
+            && commit.changes.iter().all(|(_, value)| value.is_none())
+    }
+
+    fn needs_dating(commit: &Commit) -> bool {
+        commit.needs_dating()
     }
 
     /// False: something required does not hold, and nothing has changed.
@@ -159,6 +173,16 @@ impl Machine for MapMachine {
                 let (value, revision) = (view.get(own(&key)), writing::revision_of(view, &key));
                 Ok(Found::Dated(value?.map(ByteBuf::from), revision?))
             }
+        }
+    }
+
+    fn query_dated(&self, question: Question, view: &View<'_>, past: &Past<'_>) -> Result<Found, NotYet> {
+        match question {
+            Question::Changes(prefix, from) if !changed::has_lists(past.dating) => {
+                changed::from_history(&prefix, from, view, past)
+            }
+            Question::LastEntry => Ok(Found::LastEntry(past.dating.last_change)),
+            other => self.query(other, view),
         }
     }
 }

@@ -1,21 +1,25 @@
 //! A machine without a cluster.
 
-use std::collections::BTreeMap;
+mod keys;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use machine::Machine;
 use machine::call::changes::News;
 use machine::call::completion::{Completion, completion};
-use machine::call::{CallAnswer, Outcome, put_sized, request, take, take_sized};
+use machine::call::reading::LocalSnapshot;
+use machine::call::{CallAnswer, Outcome, put_sized, reply, request, take, take_sized};
+use machine::format::Format;
 use machine::run::{Halt, Runner, Versions};
 use raft::{EntryId, GroupId, Index, Term};
 
+use self::keys::TestKeys;
 use crate::group::{Group, Handle};
 use crate::link::feed::Subscription;
 use crate::link::hub::Hub;
 use crate::link::tasks::Tasks;
-use crate::link::{Link, Sending, lock};
+use crate::link::{AwaitedSnapshot, Link, Sending, lock};
 
 /// The time at which a test begins: 2020-01-01.
 const BEGIN_MS: u64 = 1_577_836_800_000;
@@ -34,7 +38,8 @@ struct TestLink<M> {
 
 struct TestReplica<M> {
     runner: Runner<M>,
-    keys: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// A write copies them while a snapshot has them.
+    keys: Arc<TestKeys>,
     versions: Versions,
     index: u64,
     log: Vec<u8>,
@@ -67,7 +72,7 @@ impl<M: Machine + Send> Test<M> {
             [MAGIC, &version.to_le_bytes()].concat(),
         );
         let replica =
-            TestReplica { runner: Runner::new(machine), keys: BTreeMap::new(), versions, index: 1, log };
+            TestReplica { runner: Runner::new(machine), keys: Arc::default(), versions, index: 1, log };
         let link = TestLink { replica: Mutex::new(replica), hub: Hub::default(), tasks: Tasks::default() };
         link.tasks.run(Duration::from_millis(BEGIN_MS));
         Test(Arc::new(link))
@@ -161,14 +166,10 @@ impl<M: Machine> TestReplica<M> {
     fn apply(&mut self, entry: &[u8], hub: &Hub) -> Result<Vec<u8>, Halt> {
         self.index += 1;
         let mut effect =
-            self.runner.run(&self.keys, EntryId::new(Term(1), Index(self.index)), entry, self.versions)?;
-        std::mem::take(&mut effect.writes).commit(&mut self.keys);
-        hub.publish(&News {
-            has_gap: false,
-            entries: vec![(self.index, std::mem::take(&mut effect.changes))],
-        });
+            self.runner.run(&*self.keys, EntryId::new(Term(1), Index(self.index)), entry, self.versions)?;
+        Arc::make_mut(&mut self.keys).store(self.index, &mut effect);
         let reply = std::mem::take(&mut effect.reply);
-        self.runner.commit(effect);
+        hub.publish(&News { has_gap: false, entries: vec![(self.index, self.runner.commit_whole(effect))] });
         put_sized(&mut self.log, entry);
         Ok(reply)
     }
@@ -181,7 +182,7 @@ impl<M: Machine> TestLink<M> {
 
     fn tick(&self) {
         let replica = lock(&self.replica);
-        let tick = replica.runner.tick(&replica.keys, self.unix_ms(), replica.versions);
+        let tick = replica.runner.tick(&*replica.keys, self.unix_ms(), replica.versions);
         drop(replica);
         self.lead(tick).unwrap_or_else(|halt| panic!("{halt}"));
     }
@@ -189,6 +190,9 @@ impl<M: Machine> TestLink<M> {
     fn lead(&self, mut entry: Vec<u8>) -> Result<Vec<u8>, Halt> {
         let mut replica = lock(&self.replica);
         replica.runner.check(&entry, replica.versions)?;
+        if M::IS_DATED {
+            request::date(&mut entry);
+        }
         request::stamp(&mut entry, self.unix_ms(), replica.runner.in_force(replica.versions));
         replica.apply(&entry, &self.hub)
     }
@@ -198,11 +202,16 @@ impl<M: Machine + Send> Link for TestLink<M> {
     fn call(&self, request: Sending) -> Completion<CallAnswer> {
         let done = if request.is_write {
             self.lead(request.bytes).ok()
+        } else if request::as_snapshot::<M>(&request.bytes).is_some() {
+            // A handle with a replica asks only for the revision, which its snapshot has already.
+            let mut answer = Vec::new();
+            reply::encode(Format::Named, 0, &(), &mut answer);
+            Some(answer)
         } else {
             let (replica, mut answer) = (lock(&self.replica), Vec::new());
             replica
                 .runner
-                .query(&replica.keys, &request.bytes, replica.versions, &mut answer)
+                .query(&*replica.keys, &request.bytes, replica.versions, &mut answer)
                 .ok()
                 .map(|()| answer)
         };
@@ -213,6 +222,16 @@ impl<M: Machine + Send> Link for TestLink<M> {
 
     fn subscribe(&self, _group: GroupId, prefix: &[u8]) -> Subscription {
         self.hub.subscribe(prefix)
+    }
+
+    fn demand_snapshot(&self, _group: GroupId) -> Option<AwaitedSnapshot> {
+        let replica = lock(&self.replica);
+        let now: LocalSnapshot = (*replica.runner.revisions().end(), replica.keys.clone());
+        Some(Box::new(move |_| {
+            let (caller, snapshot) = completion();
+            caller.complete(now.clone());
+            Some(snapshot)
+        }))
     }
 
     fn tasks(&self) -> Tasks {

@@ -1,0 +1,179 @@
+//! Bulk loads: batches, of which only a few are under way at a time.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use machine::VALUE_BYTES_MAX;
+
+use super::{Answer, Batch, Item, Map, MapError};
+use crate::error::ProposeError;
+
+/// A batch ends with this many keys or bytes. That is about a millisecond of its group's time.
+const BATCH_KEYS: usize = 1024;
+const BATCH_BYTES: usize = 256 << 10;
+/// The most batches under way.
+const WINDOW: usize = 16;
+/// A batch that finds no leader, or a busy one, is sent this often.
+const SENDINGS_MAX: u32 = 8;
+
+/// Why a bulk load has ended early.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the load has ended after {loaded} items: {cause}")]
+#[non_exhaustive]
+pub struct LoadError {
+    /// This many of the first items are stored. Some of the next may be too, and loading them again does no harm.
+    pub loaded: u64,
+    /// The error of the next item or batch.
+    pub cause: MapError,
+}
+
+impl From<LoadError> for MapError {
+    fn from(error: LoadError) -> MapError {
+        error.cause
+    }
+}
+
+impl Map {
+    /// Puts any number of keys as fast as the map takes them, and returns their number. It is not atomic. It takes the next items
+    /// only as earlier ones are stored, so it needs little memory.
+    ///
+    /// # Errors
+    /// [`LoadError`].
+    pub async fn load<K: Into<Vec<u8>>, V: Into<Vec<u8>>>(
+        &self,
+        items: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<u64, LoadError> {
+        self.load_stream(stream::iter(items)).await
+    }
+
+    /// [`Map::load`] from a stream. Whenever that makes it wait, it sends what it has.
+    ///
+    /// # Errors
+    /// [`LoadError`].
+    pub async fn load_stream<K: Into<Vec<u8>>, V: Into<Vec<u8>>>(
+        &self,
+        items: impl Stream<Item = (K, V)>,
+    ) -> Result<u64, LoadError> {
+        self.load_items(items.map(|(key, value)| Ok((key.into(), value.into())))).await
+    }
+
+    pub(super) async fn load_items(
+        &self,
+        items: impl Stream<Item = Result<Item, MapError>>,
+    ) -> Result<u64, LoadError> {
+        let mut load = Load {
+            map: self,
+            batch: Batch::new(),
+            bytes: 0,
+            range: 0,
+            under_way: VecDeque::new(),
+            loaded: 0,
+        };
+        load.run(items).await.map(|()| load.loaded).map_err(|cause| LoadError { loaded: load.loaded, cause })
+    }
+}
+
+struct Load<'m> {
+    map: &'m Map,
+    /// The batch in the making, its size, and the range of the map that has its keys.
+    batch: Batch,
+    bytes: usize,
+    range: usize,
+    under_way: VecDeque<(Answer<(u64, bool)>, Batch)>,
+    loaded: u64,
+}
+
+impl Load<'_> {
+    async fn run(&mut self, items: impl Stream<Item = Result<Item, MapError>>) -> Result<(), MapError> {
+        let mut items = pin!(items);
+        let result = loop {
+            let item = match items.next().now_or_never() {
+                Some(item) => item,
+                None => {
+                    self.send(WINDOW).await?;
+                    self.await_item(&mut items).await?
+                }
+            };
+            let (key, value) =
+                match item.map(|item| item.and_then(|item| self.map.place(&item.0).map(|_| item))) {
+                    Some(Ok((_, value))) if value.len() > VALUE_BYTES_MAX => {
+                        break Err(MapError::ValueTooLong(value.len()));
+                    }
+                    Some(Ok(item)) => item,
+                    Some(Err(error)) => break Err(error),
+                    None => break Ok(()),
+                };
+            let range = self.map.range_of(&key);
+            if self.bytes >= BATCH_BYTES
+                || self.batch.commit.changes.len() >= BATCH_KEYS
+                || range != self.range
+            {
+                self.send((WINDOW * 2 * BATCH_BYTES / self.bytes.max(1)).clamp(1, WINDOW)).await?;
+            }
+            (self.bytes, self.range) = (self.bytes + key.len() + value.len(), range);
+            self.batch.commit.changes.push((key.into(), Some(value.into())));
+        };
+        self.send(0).await.and(result)
+    }
+
+    /// Waits for the next item, and meanwhile deals with the answers that come.
+    async fn await_item<T>(
+        &mut self,
+        items: &mut (impl Stream<Item = T> + Unpin),
+    ) -> Result<Option<T>, MapError> {
+        while let Some((oldest, _)) = self.under_way.front_mut() {
+            let answer = match select(&mut *oldest, items.next()).await {
+                Either::Left((answer, _)) => answer,
+                Either::Right((item, _)) => return Ok(item),
+            };
+            *oldest = Answer::new(std::future::ready(answer));
+            self.send(self.under_way.len() - 1).await?;
+        }
+        Ok(items.next().await)
+    }
+
+    /// Sends the batch in the making, and waits until at most `window` are under way.
+    async fn send(&mut self, window: usize) -> Result<(), MapError> {
+        let (mut batch, mut sendings) = (std::mem::take(&mut self.batch), 1);
+        if !batch.commit.changes.is_empty() {
+            // Each replica would have to sort them otherwise.
+            batch.commit.changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+            self.under_way.push_back((Answer::new(self.map.send(&batch)), batch));
+            self.bytes = 0;
+        }
+        while self.under_way.len() > window {
+            match (&mut self.under_way[0].0).await {
+                Ok(_) => {
+                    self.loaded +=
+                        self.under_way.pop_front().map_or(0, |(_, batch)| batch.commit.changes.len() as u64);
+                    sendings = 1;
+                }
+                // The later batches are repeated too, so that the last value of a key stays.
+                Err(MapError::Write(ProposeError::Unavailable | ProposeError::Overloaded))
+                    if sendings < SENDINGS_MAX =>
+                {
+                    self.await_later().await;
+                    self.map.ranges[0].1.group().tasks().back_off().await;
+                    self.under_way
+                        .iter_mut()
+                        .for_each(|(answer, batch)| *answer = Answer::new(self.map.send(batch)));
+                    sendings += 1;
+                }
+                Err(error) => {
+                    self.await_later().await;
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the batches behind the first.
+    async fn await_later(&mut self) {
+        for (answer, _) in self.under_way.iter_mut().skip(1) {
+            let _counts_as_not_loaded = answer.await;
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! A transaction that keeps losing reserves what it has read. Younger transactions cannot change those keys until it has committed
+//! or its time is up, so the oldest always gets through.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use machine::format::Format;
+use machine::{Entry, NotYet, Span, Tx, mutant};
+
+use crate::map::command::{Commit, Priority, Reads, Refusal};
+use crate::map::keys::{RESERVED, span_of};
+
+/// The longest time of a reservation. That of a program which has died holds up others for as long.
+pub(in crate::map) const RESERVED_MAX: Duration = Duration::from_secs(10);
+/// Only this many of the oldest are kept, since each transaction reads all.
+const RESERVATIONS_MAX: usize = 16;
+/// More spans, or more bytes of keys, are reserved as one span that covers them.
+const SPANS_MAX: usize = 16;
+const KEYS_BYTES_MAX: usize = 4096;
+
+/// By ticket: the end in milliseconds since 1970, and the keys.
+type Reservations = BTreeMap<u64, (u64, Vec<Span>)>;
+
+/// Lets `change` see the reservations that still hold, and stores what it leaves.
+fn update<T>(
+    entry: &Entry,
+    tx: &mut Tx<'_>,
+    change: impl FnOnce(&mut Reservations) -> T,
+) -> Result<T, NotYet> {
+    let stored = tx.get(RESERVED)?.unwrap_or_default();
+    let mut all: Reservations =
+        if stored.is_empty() { BTreeMap::new() } else { Format::Named.decode(stored).unwrap_or_default() };
+    all.retain(|_, (end_ms, _)| entry.unix_ms < *end_ms);
+    let (result, mut bytes) = (change(&mut all), Vec::new());
+    if !all.is_empty() {
+        Format::Named.encode(&all, &mut bytes).expect("numbers and bytes can be written");
+    }
+    match bytes == stored {
+        true => {}
+        false if bytes.is_empty() => tx.delete(RESERVED),
+        false => tx.put(RESERVED, bytes),
+    }
+    Ok(result)
+}
+
+pub(super) fn release(entry: &Entry, ticket: u64, tx: &mut Tx<'_>) -> Result<(), NotYet> {
+    update(entry, tx, |all| drop(all.remove(&ticket)))
+}
+
+/// Decides on a transaction, of which one read may be `outdated`. `None`: it commits.
+pub(super) fn admit(
+    entry: &Entry,
+    commit: &Commit,
+    (reads, priority): (&Reads, Priority),
+    outdated: Option<Span>,
+    tx: &mut Tx<'_>,
+) -> Result<Option<Refusal>, NotYet> {
+    let ticket = priority.ticket().unwrap_or(u64::MAX);
+    update(entry, tx, |all| {
+        let own = all.remove(&ticket).map(|(_, spans)| spans);
+        let mut older = all.range(..ticket).flat_map(|(_, (_, spans))| spans);
+        let refusal = match &outdated {
+            Some(read) => Refusal::Conflict(read.start.clone().into()),
+            None if older.any(|span| changes(commit, span)) && !mutant!("map.reservation_ignored") => {
+                Refusal::Reserved
+            }
+            None => return None,
+        };
+        if let Priority::Reserving(_, millis) = priority {
+            let spans = match own {
+                None => spans_of(reads),
+                Some(own) if outdated.is_none_or(|read| own.iter().any(|span| covers(span, &read))) => own,
+                // It reads other keys each time, as when it takes the first of a queue.
+                Some(_) => vec![span_of(&..)],
+            };
+            all.insert(
+                ticket,
+                (entry.unix_ms.saturating_add(millis.min(RESERVED_MAX.as_secs() * 1000)), spans),
+            );
+            if all.len() > RESERVATIONS_MAX {
+                all.pop_last();
+            }
+        }
+        Some(refusal)
+    })
+}
+
+fn changes(commit: &Commit, span: &Span) -> bool {
+    let mut keys = commit.changes.iter().map(|(key, _)| key).chain(commit.adds().map(|(key, _)| key));
+    keys.any(|key| span.contains(key))
+        || commit.cleared().any(|other| span.contains(&other.start) || other.contains(&span.start))
+}
+
+fn covers(outer: &Span, inner: &Span) -> bool {
+    outer.start <= inner.start && (outer.end.is_none() || inner.end.is_some() && inner.end <= outer.end)
+}
+
+fn spans_of(Reads { keys, spans, .. }: &Reads) -> Vec<Span> {
+    let all =
+        keys.iter().map(|(key, _)| span_of(&(key..=key))).chain(spans.iter().map(|(span, _)| span.clone()));
+    let bytes = |span: &Span| span.start.len() + span.end.as_ref().map_or(0, Vec::len);
+    if keys.len() + spans.len() <= SPANS_MAX
+        && all.clone().map(|span| bytes(&span)).sum::<usize>() <= KEYS_BYTES_MAX
+    {
+        return all.collect();
+    }
+    let hull = all.reduce(|one, other| Span {
+        start: one.start.min(other.start),
+        end: one.end.zip(other.end).map(|(one, other)| one.max(other)),
+    });
+    vec![hull.filter(|hull| bytes(hull) <= KEYS_BYTES_MAX).unwrap_or_else(|| span_of(&..))]
+}

@@ -1,0 +1,110 @@
+//! The commit of a transaction in the machine.
+//!
+//! Each read is checked against the keys themselves. A put shows as a revision behind the snapshot, and a deletion as a lower count.
+//! If nothing shows, the transaction would read the same now, so it counts as having run at its entry.
+
+use machine::call::token_floor;
+use machine::format::Format;
+use machine::{Dating, Entry, MISSING, NotYet, Read, Span, Tx, UNDATED, mutant};
+use serde_bytes::ByteBuf;
+
+use super::{changed, reservations};
+use crate::map::command::{Clause, Commit, Pair, Reads, Refusal};
+use crate::map::keys::{DATA, REVISION, own, span_of, span_under, without_locks};
+
+/// The deleted ranges of a command become single deletions up to this many keys, so that watches get their names.
+const NAMED_KEYS_MAX: usize = 1024;
+
+/// Checks a command of level 4, and turns its sums and ranges into changes. False: it is refused.
+pub(super) fn prepare(entry: &Entry, commit: &mut Commit, tx: &mut Tx<'_>) -> Result<bool, NotYet> {
+    let Some(dating) = tx.dated.as_ref().map(|dated| dated.dating) else { return Ok(false) };
+    let of_reads = |clause| {
+        if let &Clause::Reads(ref reads, priority) = clause { Some((reads, priority)) } else { None }
+    };
+    if let Some((reads, priority)) = commit.clauses.iter().find_map(of_reads) {
+        let outdated = first_outdated(reads, dating, tx)?;
+        if let Some(refusal) = reservations::admit(entry, commit, (reads, priority), outdated, tx)? {
+            return refuse(&refusal, tx);
+        }
+    }
+    let mut sums = Vec::new();
+    for (key, sum) in Vec::from_iter(
+        commit.adds().map(|(key, addend)| (key.clone(), tx.get(own(key)).map(|value| addend.to(value)))),
+    ) {
+        let Some(sum) = sum? else { return refuse(&Refusal::NoCounter(key), tx) };
+        sums.push((key, Some(sum.into())));
+    }
+    let deleted = clear(entry, commit, tx)?;
+    commit.changes.splice(0..0, deleted.into_iter().chain(sums));
+    Ok(true)
+}
+
+fn refuse(refusal: &Refusal, tx: &mut Tx<'_>) -> Result<bool, NotYet> {
+    if let Some(dated) = &mut tx.dated {
+        Format::Named.encode(refusal, dated.refusal.insert(Vec::new())).expect("bytes can be written");
+    }
+    Ok(false)
+}
+
+/// The first read that has another result now.
+fn first_outdated(
+    Reads { at: (floor, at), keys, spans }: &Reads,
+    dating: Dating,
+    tx: &Tx<'_>,
+) -> Result<Option<Span>, NotYet> {
+    if token_floor::of(tx.get(token_floor::STORED_KEY)?) != *floor {
+        return Ok(Some(span_of(&..)));
+    }
+    if dating.last_change <= *at {
+        return Ok(None);
+    }
+    let stored = tx.view().stored();
+    let is_new = |revision| *at < if revision == UNDATED { dating.since } else { revision };
+    // All are asked for before the first `?`, so that one round loads them.
+    let of_keys = Vec::from_iter(keys.iter().map(|(key, was_there)| {
+        let revision = stored.revision(&own(key))?;
+        Ok(is_new(revision) && !mutant!("map.write_skew")
+            || *was_there && revision == MISSING && !mutant!("map.deleted_key_unnoticed"))
+    }));
+    let of_spans = Vec::from_iter(spans.iter().map(|(span, count)| {
+        let mut found = 0;
+        for item in
+            without_locks(span).iter().flat_map(|part| stored.revisions(span_under(DATA, part).ends()))
+        {
+            if is_new(item?.1) && !mutant!("map.phantom") {
+                return Ok(true);
+            }
+            found += 1;
+        }
+        Ok(found < *count && !mutant!("map.shrunk_range_unnoticed"))
+    }));
+    let mut all = of_keys.into_iter().chain(of_spans).enumerate();
+    let Some((first, is_outdated)) = all.find(|(_, is_outdated)| *is_outdated != Ok(false)) else {
+        return Ok(None);
+    };
+    is_outdated.map(|_| {
+        Some(
+            keys.get(first)
+                .map_or_else(|| spans[first - keys.len()].0.clone(), |(key, _)| span_of(&(key..=key))),
+        )
+    })
+}
+
+/// Deletes the large ranges of a command, and returns the keys of the others.
+fn clear(entry: &Entry, commit: &Commit, tx: &mut Tx<'_>) -> Result<Vec<Pair>, NotYet> {
+    let (spans, mut deleted) = (Vec::from_iter(commit.cleared().flat_map(without_locks)), Vec::new());
+    for (number, span) in (0..).zip(&spans) {
+        let (data, room) = (span_under(DATA, span), NAMED_KEYS_MAX - deleted.len());
+        let keys = tx.view().stored().revisions(data.ends()).take(room + 1);
+        let keys: Vec<Pair> =
+            keys.map(|item| Ok((ByteBuf::from(&item?.0[1..]), None))).collect::<Result<_, NotYet>>()?;
+        if keys.len() <= room {
+            deleted.extend(keys);
+        } else {
+            tx.delete_range(data.ends())?;
+            tx.delete_range(span_under(REVISION, span).ends())?;
+            changed::note_cleared(entry.id.index.0, number, span, tx);
+        }
+    }
+    Ok(deleted)
+}

@@ -1,0 +1,179 @@
+//! How a transaction gets through among others that want the same keys.
+//!
+//! After its first conflict it queues behind those of its process that have lost on the same key, so a hot key costs few entries.
+//! After its second it has a reservation in the map, which holds against all processes.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{OptionFuture, select};
+use machine::call::completion::{Completer, Completion, completion};
+use serde::Deserialize;
+
+use crate::group::Handle;
+use crate::link::lock;
+use crate::map::command::{Clause, Commit, Priority, Refusal};
+use crate::map::machine::RESERVED_MAX;
+use crate::map::{MapError, MapMachine};
+
+/// A transaction is given up when it has run this often and this long, or with a clock that stands still much more often.
+const ATTEMPTS_MIN: u32 = 8;
+const REPEATED_FOR: Duration = Duration::from_secs(30);
+const ATTEMPTS_MAX: u32 = 100_000;
+/// A reservation lasts this long beyond four times its transaction's last attempt.
+const RESERVED_MIN: Duration = Duration::from_millis(200);
+
+/// For each key on which transactions of one map and its clones have lost: their number, and the end of the last one's turn.
+#[derive(Clone, Default)]
+pub(in crate::map) struct Queues(Arc<Mutex<HashMap<Vec<u8>, Queue>>>);
+
+type Queue = (usize, Option<Completion<()>>);
+
+impl std::fmt::Debug for Queues {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Queues")
+    }
+}
+
+/// A place in a queue. Dropping it lets the next transaction run.
+struct Place {
+    queues: Queues,
+    key: Vec<u8>,
+    _turn: Completer<()>,
+}
+
+impl Queues {
+    /// Returns the new place, and the end of the turn before it.
+    fn join(&self, key: Vec<u8>) -> (Place, Option<Completion<()>>) {
+        let ((turn, end), mut queues) = (completion(), lock(&self.0));
+        let (count, last) = queues.entry(key.clone()).or_default();
+        *count += 1;
+        (Place { queues: self.clone(), key, _turn: turn }, last.replace(end))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut queues = lock(&self.queues.0);
+        match queues.get_mut(&self.key) {
+            Some((count @ 2.., _)) => *count -= 1,
+            _ => drop(queues.remove(&self.key)),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Reply {
+    /// False: a lock is lost.
+    Held(bool),
+    Refused(Refusal),
+}
+
+/// One transaction over all its attempts.
+pub(super) struct Contender {
+    pub(super) group: Handle<MapMachine>,
+    queues: Queues,
+    ticket: Option<u64>,
+    /// The key of its first conflict, until it has a place in that queue.
+    lost_on: Option<Vec<u8>>,
+    place: Option<Place>,
+    is_reserved: bool,
+    attempts: u32,
+    /// When it first lost, and when its last attempt began.
+    began: [Duration; 2],
+}
+
+impl Contender {
+    pub(super) fn new(group: Handle<MapMachine>, queues: Queues) -> Contender {
+        Contender {
+            group,
+            queues,
+            ticket: None,
+            lost_on: None,
+            place: None,
+            is_reserved: false,
+            attempts: 1,
+            began: Default::default(),
+        }
+    }
+
+    /// One that keeps losing reserves only now and then: plain writes may be the cause, and other transactions would wait in vain.
+    fn reserves(&self) -> bool {
+        self.place.is_some() && (self.attempts < ATTEMPTS_MIN || self.attempts % (2 * ATTEMPTS_MIN) < 2)
+    }
+
+    /// Sends a command until it meets no older reservation.
+    pub(super) async fn commit(&mut self, commit: Result<Option<Commit>, MapError>) -> Result<(), MapError> {
+        let (Some(mut commit), tasks) = (commit?, self.group.group().tasks()) else { return Ok(()) };
+        let (took, mut waited) = (tasks.now().saturating_sub(self.began[1]), Duration::ZERO);
+        loop {
+            let (sent_at, reserved) =
+                (tasks.now(), RESERVED_MAX.min(RESERVED_MIN + 4 * took.max(waited / 4)));
+            let priority = match self.ticket {
+                None => Priority::New,
+                // No reservation holds up a commit for longer than one can last.
+                Some(_) if waited >= RESERVED_MAX => Priority::Ticket(0),
+                Some(ticket) if self.reserves() => {
+                    Priority::Reserving(ticket, reserved.as_millis().try_into().unwrap_or(0))
+                }
+                Some(ticket) => Priority::Ticket(ticket),
+            };
+            if let Some(Clause::Reads(_, own)) = commit.clauses.last_mut() {
+                *own = priority;
+            }
+            self.is_reserved |= matches!(priority, Priority::Reserving(..));
+            let (revision, reply) = self.group.write_as(None, &commit).await.map_err(MapError::of_dated)?;
+            self.ticket.get_or_insert(revision);
+            match reply {
+                Reply::Held(true) => {
+                    self.is_reserved &= priority == Priority::Ticket(0);
+                    return Ok(());
+                }
+                Reply::Held(false) => return Err(MapError::LeaseLost),
+                Reply::Refused(Refusal::NoCounter(key)) => return Err(MapError::NoCounter(key.into_vec())),
+                Reply::Refused(Refusal::Conflict(key)) => {
+                    self.lost_on = self.place.is_none().then(|| key.into_vec());
+                    return Err(MapError::Conflict);
+                }
+                Reply::Refused(Refusal::Reserved) => {}
+            }
+            let pause = (waited / 4).max(tasks.now() - sent_at).max(Duration::from_millis(1));
+            waited += pause;
+            if tasks.is_real() {
+                tasks.until(tasks.now() + pause).await;
+            }
+        }
+    }
+
+    /// Waits until the next attempt may begin, or returns the error of the last.
+    pub(super) async fn await_turn(&mut self, error: MapError) -> Result<(), MapError> {
+        let tasks = self.group.group().tasks();
+        let is_late = self.attempts >= ATTEMPTS_MIN && tasks.now() >= self.began[0] + REPEATED_FOR
+            || self.attempts >= ATTEMPTS_MAX;
+        if is_late || !matches!(error, MapError::Conflict | MapError::Expired) {
+            return Err(error);
+        }
+        if self.attempts == 1 {
+            self.began[0] = tasks.now();
+        }
+        if let Some((place, before)) = self.lost_on.take().map(|key| self.queues.join(key)) {
+            self.place = Some(place);
+            // The one before may wait for something that this one's caller has.
+            select(OptionFuture::from(before), pin!(tasks.until(tasks.now() + RESERVED_MAX))).await;
+        }
+        self.began[1] = tasks.now();
+        self.attempts += 1;
+        Ok(())
+    }
+}
+
+impl Drop for Contender {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket.filter(|_| self.is_reserved) {
+            drop(self.group.propose(&Commit::of(Clause::Release(ticket))));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! How a replica of the map offers [read snapshots](ReadSnapshots), and answers the queries about them.
+
+use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use machine::call::reading::{Disk, Hold, SnapshotQuery, Unread, floor_of};
+use machine::call::reply;
+use machine::format::Format::Named;
+use snapshot::{Layers, Store};
+
+use crate::app::{OnShard, ReadSnapshots};
+
+/// A replica's side of its group's snapshots.
+pub(super) struct Offers {
+    shared: Arc<ReadSnapshots>,
+    /// The holds of the present keys. A query cannot seal the memtable, so that is done before the keys change.
+    promised: RefCell<Vec<Hold>>,
+    count: Cell<u64>,
+}
+
+impl Offers {
+    pub(super) fn new(shared: Arc<ReadSnapshots>) -> Offers {
+        Offers { shared, promised: RefCell::default(), count: Cell::new(0) }
+    }
+
+    /// Takes the snapshots that cannot wait for the next entry.
+    #[inline]
+    pub(super) fn before_entry(&mut self, store: &mut Store, revision: u64) {
+        if !self.promised.get_mut().is_empty() {
+            self.shared.hold(store, revision, self.promised.take());
+        }
+        if self.shared.is_awaited(revision) {
+            self.shared.offer(store, revision);
+        }
+    }
+
+    pub(super) fn end_turn(&mut self, store: &mut Store, revision: u64) {
+        self.before_entry(store, revision);
+        if self.shared.is_demanded() {
+            self.shared.offer(store, revision);
+        }
+    }
+
+    /// Appends the answer to a query, unless blocks are missing. The store has the keys of all these `revisions`.
+    pub(super) fn answer(
+        &self,
+        store: &Store,
+        revisions: RangeInclusive<u64>,
+        query: SnapshotQuery,
+        out: &mut Vec<u8>,
+    ) {
+        let revision = *revisions.end();
+        match query {
+            SnapshotQuery::Revision => reply::encode(Named, revision, &(), out),
+            SnapshotQuery::Open => {
+                let Ok(floor) = floor_of(&OnShard(store.layers(), store.on_miss()), Disk::Avoid) else {
+                    return;
+                };
+                let hold = Hold { floor, revision, number: self.count.replace(self.count.get() + 1) };
+                self.promised.borrow_mut().push(hold);
+                reply::encode(Named, revision, &hold, out);
+            }
+            SnapshotQuery::Read(hold, reading) => {
+                let read = |layers: Layers<'_>| {
+                    let keys = OnShard(layers, store.on_miss());
+                    if floor_of(&keys, Disk::Avoid)? == hold.floor {
+                        reading.answer(&keys, Disk::Avoid)
+                    } else {
+                        Err(Unread::Gone)
+                    }
+                };
+                let page = match self.shared.held(hold) {
+                    Some(snapshot) if !runtime::mutant!("map.leader_reads_present") => snapshot.read(read),
+                    // A new leader takes a snapshot over if nothing has changed since.
+                    _ if revisions.contains(&hold.revision)
+                        || runtime::mutant!("map.leader_reads_present") =>
+                    {
+                        read(store.layers()).inspect(|_| self.promised.borrow_mut().push(hold))
+                    }
+                    _ => Err(Unread::Gone),
+                };
+                reply::encode(Named, revision, &page.ok(), out);
+            }
+            SnapshotQuery::Close(hold) => {
+                self.shared.release(hold);
+                reply::encode(Named, revision, &(), out);
+            }
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The programs of all machines run transactions on one map and read its snapshots, while they are paused, cut off and killed.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use fastrand::Rng;
+use ringraft::map::MapMachine;
+use ringraft::simulation::Tasks;
+use ringraft::{Map, MapError, Reader, Table};
+
+use super::{NODES, Program, Programs, program};
+use crate::checkers::serial::{self, Access, End, Transaction};
+use crate::core_sim::trace::Trace;
+use crate::core_sim::violation::require;
+
+const CHECK: &str = "map_transactions";
+const MAP: Program = program::<MapMachine>;
+
+/// A list is a range, with a key for each place and element.
+const LISTS: Table<(u8, u64, u64), ()> = Table::new("lists");
+/// Their sum is 0. An account is closed by moving its balance to another.
+const ACCOUNTS: Table<u8, i64> = Table::new("accounts");
+/// One transaction replaces all rows, by the deletion of a range. They have its number as their value.
+const SHEET: Table<(u64, u16), u64> = Table::new("sheet");
+const SHEET_ROWS: u16 = 1100;
+
+#[derive(Default)]
+struct Observed {
+    history: Vec<Transaction>,
+    /// Counts the begins and ends of transactions.
+    clock: u64,
+    is_over: bool,
+}
+
+/// One task of a program.
+#[derive(Clone)]
+struct Caller {
+    observed: Arc<Mutex<Observed>>,
+    map: Map,
+    tasks: Tasks,
+}
+
+async fn read_list(reader: &Reader, list: u8, descending: bool) -> Result<Vec<u64>, MapError> {
+    let scan = reader.table(LISTS).prefix(&(list,)).keys();
+    let keys =
+        if descending { scan.rev() } else { scan }.into_vec().await?.into_iter().map(|(.., element)| element);
+    Ok(if descending { keys.rev().collect() } else { keys.collect() })
+}
+
+impl Caller {
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().expect("a failed check ends the script")
+    }
+
+    fn tick(&self) -> u64 {
+        let mut observed = self.observed();
+        observed.clock += 1;
+        observed.clock
+    }
+
+    async fn pause(&self, millis: u64) {
+        self.tasks.until(self.tasks.now() + Duration::from_millis(millis)).await;
+    }
+
+    /// Reads some lists and appends to some, for the checker.
+    async fn use_lists(&self, random: &mut Rng) -> Result<(), MapError> {
+        let (called, tx, mut accesses) = (self.tick(), self.map.begin().await?, Vec::new());
+        for _ in 0..random.u8(1..4) {
+            let list = random.u8(..5);
+            if random.bool() {
+                let (lists, element) = (tx.table(LISTS), self.tick());
+                let last = lists.prefix(&(list,)).keys().rev().first().await?;
+                lists.put(&(list, last.map_or(0, |(_, place, _)| place + 1), element), &());
+                accesses.push(Access::Append(list.to_string(), element));
+            } else {
+                accesses.push(Access::Read(list.to_string(), read_list(&tx, list, random.bool()).await?));
+            }
+        }
+        let appends =
+            accesses.iter().filter(|access| matches!(access, Access::Append(..))).cloned().collect();
+        let (place, sent) = (
+            self.observed().history.len(),
+            Transaction { connection: called, called, end: End::Unknown, accesses: appends },
+        );
+        self.observed().history.push(sent.clone());
+        let ended = match tx.commit().await {
+            Ok(()) => Transaction { end: End::Done(self.tick()), accesses, ..sent },
+            Err(error) if error.outcome_unknown() => sent,
+            Err(_) => Transaction { end: End::Refused, ..sent },
+        };
+        self.observed().history[place] = ended;
+        Ok(())
+    }
+
+    async fn transfer(&self, random: &mut Rng) -> Result<(), MapError> {
+        let (from, to, reads_range, closes) = (random.u8(..4), random.u8(..4), random.bool(), random.bool());
+        let work = async |tx: &ringraft::Transaction| {
+            let accounts = tx.table(ACCOUNTS);
+            let balance = match reads_range {
+                true => accounts.range(from..=from).first().await?.map_or(0, |(_, balance)| balance),
+                false => accounts.get(&from).await?.unwrap_or(0),
+            };
+            if closes {
+                accounts.delete(&from)
+            } else {
+                accounts.put(&from, &(balance - 7))
+            }
+            accounts.add(&to, if closes { balance } else { 7 });
+            Ok(())
+        };
+        self.map.transact(work).await
+    }
+
+    async fn replace_sheet(&self) -> Result<(), MapError> {
+        let (tx, number) = (self.map.begin().await?, self.tick());
+        tx.table(SHEET).delete_range(..);
+        (0..SHEET_ROWS).for_each(|row| tx.table(SHEET).put(&(number, row), &number));
+        tx.commit().await
+    }
+
+    /// A snapshot has a sum of 0 and one whole sheet, and stays as it is.
+    async fn audit(&self, random: &mut Rng) -> Result<(), MapError> {
+        let snapshot = if random.bool() { self.map.snapshot() } else { self.map.stale_snapshot() }.await?;
+        let accounts = || snapshot.table(ACCOUNTS).range(..).into_vec();
+        let first = accounts().await?;
+        require!(
+            first.iter().map(|(_, balance)| balance).sum::<i64>() == 0,
+            CHECK,
+            "a snapshot has {first:?}"
+        );
+        self.pause(random.u64(..400)).await;
+        let (again, rows) = (accounts().await?, snapshot.table(SHEET).range(..).count().await?);
+        require!(again == first, CHECK, "a snapshot has {first:?}, and then {again:?}");
+        require!(rows == 0 || rows == u64::from(SHEET_ROWS), CHECK, "the sheet has {rows} rows");
+        Ok(())
+    }
+
+    async fn run(self, mut random: Rng) {
+        while !self.observed().is_over {
+            let result = match random.u16(..300) {
+                0 => self.replace_sheet().await,
+                1..20 => self.audit(&mut random).await,
+                20..160 => self.transfer(&mut random).await,
+                _ => self.use_lists(&mut random).await,
+            };
+            if let Err(error) = result {
+                let is_dead = error == ringraft::QueryError::Dead.into();
+                require!(
+                    error.is_retryable() || error.outcome_unknown() || is_dead,
+                    CHECK,
+                    "a call fails: {error}"
+                );
+            }
+            self.pause(random.u64(1..40)).await;
+        }
+    }
+}
+
+/// A caller with its node's replica, and one that has the leader hold its snapshots.
+fn callers(programs: &mut Programs, machine: usize, observed: &Arc<Mutex<Observed>>) -> [Caller; 2] {
+    let group = programs.group(machine);
+    [group.clone(), group.without_replica()].map(|group| Caller {
+        observed: Arc::clone(observed),
+        map: Map::new(group),
+        tasks: programs.tasks[machine].clone(),
+    })
+}
+
+/// Transactions are strictly serializable, and snapshots stay whole, also one whose replica installs another node's state.
+pub fn transactions_are_serializable(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let begin = |programs: &mut Programs, machine, random: &mut Rng| {
+        callers(programs, machine, &observed)
+            .into_iter()
+            .for_each(|caller| caller.tasks.clone().spawn(caller.run(random.fork())));
+    };
+    (0..NODES).for_each(|machine| begin(&mut programs, machine, &mut random));
+    for _ in 0..8 {
+        programs.pass(1_000_000);
+        programs.script.save(random.usize(..NODES));
+        let machine = programs.script.leader().filter(|_| random.bool()).unwrap_or(random.usize(..NODES));
+        match random.u8(..5) {
+            0 => programs.script.pause(machine, random.u64(..2_000_000)),
+            1 => programs.script.cut(&[machine]),
+            2 => programs.script.reset_links(machine),
+            3 => programs.script.slow_log(machine, 500_000),
+            _ => {
+                programs.script.cut_power(machine);
+                programs.restart(machine, MAP);
+                begin(&mut programs, machine, &mut random);
+            }
+        }
+        programs.pass(random.u64(..2_000_000));
+        programs.script.heal();
+    }
+    programs.pass(2_000_000);
+    let [caller, _] = callers(&mut programs, 2, &observed);
+    let old = programs.find("a snapshot", |programs| programs.finish(2, caller.map.stale_snapshot()).ok());
+    let before = programs.finish(2, old.range(..).into_vec());
+    programs.script.cut(&[2]);
+    let missed = programs.script.log(2).1.next();
+    programs.find("logs that begin behind machine 2", |programs| {
+        programs.pass(500_000);
+        [0, 1].into_iter().for_each(|machine| programs.script.save(machine));
+        [0, 1].into_iter().all(|machine| programs.script.log(machine).0 > missed).then_some(())
+    });
+    programs.script.heal();
+    programs.find("an installed state", |programs| (programs.script.log(2).0 > missed).then_some(()));
+    programs.pass(1_000_000);
+    caller.observed().is_over = true;
+    let after = programs.finish(2, old.range(..).into_vec());
+    require!(before.is_ok() && after == before, CHECK, "a snapshot has changed with its replica's state");
+    drop(old);
+    // A leader holds the snapshots of killed programs for a minute.
+    programs.pass(70_000_000);
+    let verdict = serial::check(&caller.observed().history);
+    require!(verdict.is_ok(), CHECK, "{verdict:?}");
+    programs.end();
+}
+
+/// A slow transaction commits in its third run, while the programs of other machines keep changing what it reads.
+pub fn a_slow_transaction_gets_its_turn(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    for caller in [1, 2].map(|machine| callers(&mut programs, machine, &observed)).concat() {
+        let mut random = random.fork();
+        caller.tasks.clone().spawn(async move {
+            while !caller.observed().is_over {
+                let _tried_again = caller.transfer(&mut random).await;
+            }
+        });
+    }
+    let [slow, _] = callers(&mut programs, 0, &observed);
+    let runs = programs.finish(0, async move {
+        let runs = AtomicU64::new(1);
+        let work = async |tx: &ringraft::Transaction| {
+            tx.put("count", tx.table(ACCOUNTS).range(..).count().await?.to_le_bytes());
+            slow.pause(500).await;
+            Ok(runs.fetch_add(1, Relaxed))
+        };
+        let runs = slow.map.transact(work).await;
+        slow.observed().is_over = true;
+        runs
+    });
+    require!(runs == Ok(3), CHECK, "the slow transaction has ended with {runs:?}");
+    programs.end();
+}
