@@ -363,8 +363,7 @@ impl<D: Disk> Shard<D> {
             }
             LinkEvent::Snapshot(greeted) => turn.actions.push(Action::Close { socket: greeted.socket }),
             LinkEvent::Join { socket, request } => {
-                let (answer, command) =
-                    cluster.current().unwrap_or(&Members::default()).answer_join(&request);
+                let (answer, command) = cluster.answer_join(turn, &request);
                 let mut bytes = Vec::new();
                 net::handshake::Message::JoinAnswer(answer).encode(&mut bytes);
                 turn.actions.push(Action::Send { socket, parts: vec![runtime::Part::Bytes(bytes)] });

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::forming::{Cluster, Forming};
+use net::handshake::{JoinAnswer, JoinRequest};
 use raft::{NodeId, Time};
 use runtime::Disk;
 
@@ -45,7 +46,7 @@ use super::peers::Peers;
 use super::turn::Turn;
 use crate::base::level::Level;
 use crate::directory::Contact;
-use crate::members::Members;
+use crate::members::{Command, Members};
 use bootstrap::Bootstrap;
 use level_wait::LevelWait;
 use levels::Levels;
@@ -93,6 +94,15 @@ impl ClusterDriver {
     /// The members, once group 0 has published them.
     pub(super) fn current(&self) -> Option<&Members> {
         self.members.as_deref()
+    }
+
+    /// The answer to a node that wants to join, and the addition that is due. It names this node's present address, which group 0 may still lack.
+    pub(super) fn answer_join(&self, turn: &Turn, request: &JoinRequest) -> (JoinAnswer, Option<Command>) {
+        let mut members = self.current().cloned().unwrap_or_default();
+        if let Some(moved) = reports::address(turn, &members) {
+            members.carry_out(members.version, moved);
+        }
+        members.answer_join(request)
     }
 
     /// Starts the groups if the cluster has formed in an earlier start. Shard 0 begins the bootstrap in any
