@@ -33,11 +33,19 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 fn named(what: &str) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut files = Vec::new();
-    for folder in ["raftlog", "snapshot", "net", "engine/node", "engine/server", "engine/redis", "engine/cli"]
-    {
+    for folder in [
+        "raftlog",
+        "snapshot",
+        "net",
+        "engine/node",
+        "engine/server",
+        "engine/redis",
+        "engine/cli",
+        "engine/client",
+    ] {
         sources(&root.join(folder).join("src"), &mut files);
     }
-    let call = format!("runtime::{what}!(\"");
+    let call = format!("{what}!(\"");
     let texts: Vec<String> = files.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
     let after = |text: &str| {
         text.split(&call).skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect::<Vec<_>>()

@@ -4,9 +4,8 @@ use raft::EntryId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::call::changes::Past;
 use crate::format::{Format, FormatError};
-use crate::state::{NotYet, Tx, View};
+use crate::state::{NotYet, Past, Tx, View};
 
 /// A group's state machine: functions over an ordered map of bytes, which the engine stores and replicates.
 ///

@@ -1,7 +1,8 @@
 //! The changes of one entry, as its history keeps them and watches get them.
 
 use super::{put_sized, take, take_sized};
-use crate::state::{Dating, NotYet, Writes, reserved};
+pub use crate::state::{HistoryPage, Past};
+use crate::state::{Writes, reserved};
 
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,17 +86,6 @@ pub struct News {
     pub entries: Vec<(u64, Vec<u8>)>,
 }
 
-/// A part of a group's history.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct HistoryPage {
-    /// The changes up to this revision are forgotten.
-    pub forgotten: u64,
-    /// The revision up to which the page reaches.
-    pub reaches: u64,
-    /// As in [`News`].
-    pub entries: Vec<(u64, Vec<u8>)>,
-}
-
 impl HistoryPage {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.extend([self.forgotten, self.reaches].into_iter().flat_map(u64::to_le_bytes));
@@ -116,13 +106,3 @@ impl HistoryPage {
         Some(page)
     }
 }
-
-/// The history of a group with dated keys, as a query sees it.
-#[doc(hidden)]
-pub struct Past<'p> {
-    pub dating: Dating,
-    pub page: &'p ReadPage<'p>,
-}
-
-/// Reads the changes under a prefix after a revision.
-type ReadPage<'p> = dyn Fn(&[u8], u64) -> Result<HistoryPage, NotYet> + 'p;

@@ -3,6 +3,7 @@
 mod dated;
 mod items;
 mod key;
+mod past;
 mod ranges;
 pub(crate) mod reserved;
 mod source;
@@ -15,6 +16,7 @@ mod writes;
 pub use dated::{DatedWrites, Dating, MISSING, Revisions, UNDATED};
 pub use items::Items;
 pub use key::{Key, KeyPrefix};
+pub use past::{HistoryPage, Past};
 pub use ranges::{Ends, KeyRange, Prefix, Span};
 pub(crate) use source::Cursors;
 pub use source::{Keys, NotYet, Walk};

@@ -200,11 +200,14 @@ pub fn transactions_are_serializable(mut random: Rng, trace: Trace) {
     let before = programs.finish(2, old.range(..).into_vec());
     programs.script.cut(&[2]);
     let missed = programs.script.log(2).1.next();
+    programs.pass(3_000_000);
     programs.find("logs that begin behind machine 2", |programs| {
         programs.pass(500_000);
         [0, 1].into_iter().for_each(|machine| programs.script.save(machine));
         [0, 1].into_iter().all(|machine| programs.script.log(machine).0 > missed).then_some(())
     });
+    // The links still hold the entries that were sent during the cut.
+    programs.script.reset_links(2);
     programs.script.heal();
     programs.find("an installed state", |programs| (programs.script.log(2).0 > missed).then_some(()));
     programs.pass(1_000_000);
