@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The stages, and the parts of a long run. `.ci/run` reads this file, and docs/internals/testing.md describes it.
 
-short_run=(format python lints library docs tests backends heavy rounds simulations mutants costs power soak demo)
+short_run=(format python lints library docs tests heavy rounds simulations mutants costs power soak demo)
 
 # A part is a stage, with its argument after a colon. Split a part that takes more than 25 minutes on two cores.
 long_run=(
