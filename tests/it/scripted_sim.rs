@@ -961,6 +961,16 @@ fn writes_load_their_blocks_before_they_commit() {
 }
 
 #[test]
+fn reads_do_not_starve_without_a_cache() {
+    on_many_seeds(compaction_scripts::reads_do_not_starve_without_a_cache);
+}
+
+#[test]
+fn the_first_time_comes_with_the_members() {
+    on_many_seeds(clock_scripts::the_first_time_comes_with_the_members);
+}
+
+#[test]
 fn a_transfer_outlasts_its_receivers_restart() {
     on_many_seeds(compaction_scripts::a_transfer_outlasts_its_receivers_restart);
 }

@@ -172,6 +172,15 @@ impl Lookups {
         self.0.is_looking_ahead.set(false);
     }
 
+    /// Whether `look` misses no block. It wants none, and its lookups are not counted.
+    pub fn is_resident<R>(&self, look: impl FnOnce() -> Option<R>) -> bool {
+        let (counts, wanted_bytes) = (self.0.counts.get(), self.0.wanted_bytes.replace(ROUND_BYTES_MAX));
+        self.look_ahead(1, look);
+        self.0.counts.set(counts);
+        self.0.wanted_bytes.set(wanted_bytes);
+        !self.has_missed()
+    }
+
     /// Whether the result of the look under way will be dropped.
     pub(crate) fn drops_result(&self) -> bool {
         self.0.is_looking_ahead.get() || self.has_missed() && matches!(self.access(), Access::Resident)

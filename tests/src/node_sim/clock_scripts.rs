@@ -79,3 +79,22 @@ pub fn a_leader_has_a_wrong_clock(random: Rng, trace: Trace) {
     claim_time_runs(&mut script, 0, born_ms);
     script.end();
 }
+
+/// A node that has just started knows the time as soon as it takes clients.
+pub fn the_first_time_comes_with_the_members(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 50, 0);
+    });
+    script.put(0, "k", "1");
+    script.kill(0);
+    script.restart(0);
+    script.wait("a leader", |script| script.leader().is_some());
+    script.ask_at_once(0, "GET k");
+    let began_us = script.now_us();
+    let (reply, took_us) = (script.ask_at_once(0, "EXPIRE k 100"), script.now_us() - began_us);
+    script.claim(
+        reply == Some(Value::Integer(1)) && took_us < 100_000,
+        &format!("EXPIRE gives {reply:?} after {took_us} us"),
+    );
+    script.end();
+}

@@ -124,6 +124,33 @@ pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// The cache keeps no block beyond its round. Pipelines of cold reads get their answers, and the loads grow only with their length.
+pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
+    const READS: usize = 200;
+    let ((mut script, _), value) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
+    for keys in [0..READS / 2, READS / 2..READS] {
+        write_all(&mut script, &Vec::from_iter(keys.map(|key| format!("SET k{key} {value}"))));
+        script.save(0);
+        script.pass(1000 * MS);
+    }
+    let loaded = |script: &mut Script| {
+        script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
+    };
+    let (before, mut reads) =
+        (loaded(&mut script), Vec::from_iter((0..READS).map(|key| format!("GETRANGE k{key} 0 0"))));
+    random.shuffle(&mut reads);
+    script.send_aside(0, &reads.join("\r\n"));
+    reads.reverse();
+    let replies = script.pipeline(0, &reads);
+    script.claim(replies == vec![bulk("x"); READS], &format!("the reads give {replies:?}"));
+    let blocks = loaded(&mut script) - before;
+    script.claim(
+        (READS as u64 / 2..20 * READS as u64).contains(&blocks),
+        &format!("{blocks} blocks were loaded"),
+    );
+    script.end();
+}
+
 /// A flush hangs, so writers are slowed more and more. Reads are answered at once, and every write takes effect in the end.
 pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     let ((mut script, nodes), value) = (
@@ -148,7 +175,7 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A write waits for its block before it is appended. Reads of other connections pass it, and those of its own do not.
+/// A write waits for its block before it is appended. Other connections pass it, and its own does not.
 pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace) {
     let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
     for _ in 0..2 {
@@ -167,6 +194,16 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
         replies == [Value::Integer(9002), bulk(&format!("{old}yz"))],
         "cold writes have lost their order",
     );
+
+    script.put(0, "hot", "1");
+    script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
+    script.send_aside(random.usize(..nodes), "APPEND k3 y\r\nAPPEND hot 3");
+    script.pass(60 * MS);
+    claim_at_once(&mut script, 0, "APPEND hot 2");
+    if random.bool() {
+        script.lead(nodes - 1);
+    }
+    script.wait_holds(0, "hot", Some("123"));
     script.end();
 }
 

@@ -290,6 +290,7 @@ impl ClusterDriver {
         MemberList::of_members(&members, roster).adopt(turn, peers, groups, &mut self.bootstrap);
         self.levels.adopt(turn, peers, &members);
         self.level_wait.adopt(turn, &members);
+        peers.note_members();
         self.machines.adopt(turn, groups, &members);
         groups.adopt_skips(turn, &members);
         (self.members, self.review_at) = (Some(members), self.review_at.min(turn.now));

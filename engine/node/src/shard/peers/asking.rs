@@ -196,6 +196,11 @@ impl Peers {
         self.clocks.ask_soon(self.peer(link).node);
     }
 
+    /// Notes a new version of the members. Requests may wait for the first agreed time, which needs the members and their level.
+    pub(in crate::shard) fn note_members(&mut self) {
+        self.clocks.ask_for_first_time();
+    }
+
     /// Compares the clocks, if that is due.
     pub(in crate::shard) fn compare_clocks(&mut self, turn: &Turn, members: Option<&Members>) {
         let now = turn.now;

@@ -120,6 +120,13 @@ impl Clocks {
         }
     }
 
+    /// Makes a comparison due at once, if no time is agreed.
+    pub(super) fn ask_for_first_time(&mut self) {
+        if self.agreed_ms.is_none() && !runtime::mutant!("clock.first_time_is_late") {
+            self.ask_at = Time(0);
+        }
+    }
+
     /// Adds a reading taken between `asked` and `now`. A slow answer is too inexact, and is dropped.
     pub(super) fn add_sample(&mut self, node: NodeId, unix_ms: u64, asked: Time, now: Time) {
         if now.saturating_sub(asked) > ANSWER_TIME {

@@ -248,19 +248,9 @@ impl<D: Disk> Intake<'_, D> {
                 .for_each(|it| self.turn.answers.retry(it.offer(), Retry::NotLeader));
             let has_room = some.is_empty() || back > 0 || replica.as_deref().is_some_and(Replica::has_woken);
             router.put_back(some, rest);
-            let has_reads = !has_room
-                && match replica.as_deref().filter(|replica| replica.is_passable()) {
-                    Some(busy) => {
-                        let unix_ms = busy.unix_ms(self.peers, self.turn.now);
-                        router.put_reads_first(|read| busy.lets_pass(read.offer(), unix_ms))
-                    }
-                    None => {
-                        (router.cause() == Cause::Slowed
-                            || replica.as_deref().is_some_and(Replica::holds_cold_writes))
-                            && router.put_reads_first(|_| true)
-                    }
-                };
-            if !has_room && !has_reads {
+            if !has_room
+                && !replica.as_mut().is_some_and(|replica| overtake(replica, router, self.turn, self.peers))
+            {
                 return;
             }
         }
@@ -279,6 +269,16 @@ impl<D: Disk> Intake<'_, D> {
             dirty_absent.extend(absent.iter().filter(|group| hosted[**group].router.has_held()));
         }
     }
+}
+
+/// Puts the held requests first that need not wait for what holds the others, and returns whether there are any.
+fn overtake(replica: &mut Replica, router: &mut Router, turn: &Turn, peers: &Peers) -> bool {
+    if replica.is_passable() {
+        let unix_ms = replica.unix_ms(peers, turn.now);
+        return router.put_reads_first(|read| replica.lets_pass(read.offer(), unix_ms));
+    }
+    (router.cause() == Cause::Slowed || replica.holds_cold_writes()) && router.put_reads_first(|_| true)
+        || replica.leads() && replica.put_warm_first(router, turn.directory.level(), turn.answers.lookups())
 }
 
 /// Where the requests of a group go.

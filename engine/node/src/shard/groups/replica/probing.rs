@@ -1,23 +1,31 @@
 //! Runs writes before their time, only to request the blocks that they will miss.
 //!
 //! A committed entry that misses a block holds up its group. So while writes miss, a leader loads their blocks before it appends them,
-//! and reads pass them meanwhile.
+//! and other connections pass them meanwhile: with reads, and with *warm* writes, whose keys are in memory.
+
+use std::collections::BTreeSet;
 
 use raft::{Check, Entry, EntryKind};
 use runtime::Buffer;
 use snapshot::Lookups;
 
 use super::Replica;
+use super::forking::is_bundle;
 use super::reads::PROBED_MAX;
-use super::states::ColdWrites;
+use super::states::{ColdWrites, Loading};
 use super::task::Ended;
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Class, Kind, Offer, encoded};
+use crate::shard::groups::router::Router;
 
 /// The most writes whose blocks are loaded at a time.
 const WRITES_MAX: usize = 256;
+/// The most bytes of writes that are probed for warmth at a time, since that is done outside of a task.
+const WARM_BYTES_MAX: usize = 16 << 10;
+/// No write passes more held requests than this, which bounds the search.
+const PASSED_MAX: usize = 1024;
 
 fn is_plain_write((head, _): &Offer<'_>) -> bool {
     head.kind == Kind::Write && head.reply_to.class() == Class::PlainWrite
@@ -35,7 +43,9 @@ impl Replica {
 
     /// Counts the probed writes that it has taken.
     pub(crate) fn note_loaded_led(&mut self, requests: &[Offer<'_>]) {
-        if let ColdWrites::Expected { loaded, .. } = &mut self.cold_writes {
+        if let ColdWrites::Expected { loaded, .. } | ColdWrites::Loading(Loading { warm: loaded, .. }) =
+            &mut self.cold_writes
+        {
             *loaded = loaded.saturating_sub(requests.iter().copied().filter(is_plain_write).count());
         }
     }
@@ -47,7 +57,7 @@ impl Replica {
             _ if places.peek().is_none() => 0,
             // A decision lasts only for this turn, and may cover writes.
             _ if self.decisions.ready.is_some() => requests.len(),
-            ColdWrites::Loading(..) => 0,
+            ColdWrites::Loading(loading) => loading.warm,
             ColdWrites::Expected { loaded: loaded @ 1.., .. } => loaded,
             ColdWrites::Expected { until, .. } if self.raft.last() < until => {
                 let writes =
@@ -63,7 +73,7 @@ impl Replica {
                 });
                 if self.is_busy() || lookups.wanted_bytes() > before {
                     runtime::mark!("write.loads_ahead");
-                    self.cold_writes = ColdWrites::Loading(count, None);
+                    self.cold_writes = ColdWrites::Loading(Loading { probed: count, ..Loading::default() });
                     return 0;
                 }
                 self.cold_writes = ColdWrites::Expected { loaded: count, until };
@@ -75,6 +85,43 @@ impl Replica {
             }
         };
         places.nth(writes).unwrap_or(requests.len())
+    }
+
+    /// Lets the warm writes overtake the held plain requests of other connections, and returns whether any do.
+    pub(crate) fn put_warm_first(&mut self, router: &mut Router, level: Level, lookups: &Lookups) -> bool {
+        let ColdWrites::Loading(mut loading @ Loading { warm: 0, .. }) = self.cold_writes else {
+            return false;
+        };
+        if self.is_busy() || !router.take_new_writes() || runtime::mutant!("write.cold_holds_all") {
+            return false;
+        }
+        let mut room = WARM_BYTES_MAX;
+        let mut is_warm = |write: &[u8]| {
+            room.checked_sub(write.len()).map(|left| room = left).is_some()
+                && lookups.is_resident(|| {
+                    self.machine.inspect(|machine| machine.look_ahead(Ahead::Keys(level, write)))
+                })
+        };
+        let (mut waiting, mut kept, mut is_barred) = (BTreeSet::new(), 0, false);
+        let has_warm = router.put_first(PASSED_MAX, |request| {
+            let is_write = is_plain_write(&request.offer());
+            is_barred |= is_bundle(request.offer()) || !is_write && request.head.kind != Kind::Read;
+            // All writes of another node keep their order, on which its retries rely.
+            let (node, connection) = request.head.reply_to.connection_name();
+            let sender = node.ok_or(connection);
+            let is_next = !waiting.contains(&sender) || runtime::mutant!("write.passes_own_cold_write");
+            let passes = is_write && !is_barred && kept >= loading.kept && is_next && is_warm(&request.bytes);
+            if passes {
+                loading.warm += 1;
+                loading.probed -= usize::from(kept < loading.probed);
+            } else {
+                waiting.insert(sender);
+                kept += usize::from(is_write);
+            }
+            passes
+        });
+        self.cold_writes = ColdWrites::Loading(Loading { kept, ..loading });
+        has_warm
     }
 
     /// Probes the entries of `bytes` behind the next one, which has missed a block.

@@ -78,8 +78,21 @@ pub(super) enum ColdWrites {
     None,
     /// This many at once, as they were probed. The others after a probe, until its log has this index.
     Expected { loaded: usize, until: Index },
-    /// This many wait for their blocks, which this round loads once it has begun.
-    Loading(usize, Option<u64>),
+    /// Only the warm ones, since others wait for their blocks.
+    Loading(Loading),
+}
+
+/// The plain writes that a leader holds while blocks are loaded for them.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Loading {
+    /// The first ones, which miss no block.
+    pub(super) warm: usize,
+    /// Those after them that the round loads for.
+    pub(super) probed: usize,
+    /// Those after the warm ones that are known not to pass.
+    pub(super) kept: usize,
+    /// The round, once it has begun.
+    pub(super) round: Option<u64>,
 }
 
 impl ColdWrites {
@@ -88,14 +101,14 @@ impl ColdWrites {
     }
 
     pub(super) fn await_load(&mut self, round: u64) {
-        if let ColdWrites::Loading(_, awaited @ None) = self {
+        if let ColdWrites::Loading(Loading { round: awaited @ None, .. }) = self {
             *awaited = Some(round);
         }
     }
 
     /// Returns whether it has waited for the round.
     pub(super) fn end_load(&mut self, round: u64, last: Index) -> bool {
-        let ColdWrites::Loading(count, awaited) = *self else { return false };
-        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(count, last)).is_some()
+        let ColdWrites::Loading(Loading { warm, probed, round: awaited, .. }) = *self else { return false };
+        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(warm + probed, last)).is_some()
     }
 }

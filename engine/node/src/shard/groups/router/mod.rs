@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use raft::{EntryId, NodeId, Time};
 
-use crate::request::{Offer, Outcome, ReplyTo, Request, RequestHead, Retry};
+use crate::request::{Kind, Offer, Outcome, ReplyTo, Request, RequestHead, Retry};
 use crate::shard::answers::Answers;
 use crate::shard::turn::Turn;
 use barriers::Barriers;
@@ -46,6 +46,8 @@ pub(crate) struct Router {
     held_bytes: usize,
     /// An independent read has been held since those were last put first.
     has_new_reads: bool,
+    /// The same for a write.
+    has_new_writes: bool,
     cause: Cause,
     forwarded: Forwarded,
     gate: Gate,
@@ -217,6 +219,7 @@ impl Router {
 
     /// Holds a request until a leader takes it.
     pub(crate) fn hold(&mut self, request: Request) {
+        self.has_new_writes |= request.head.kind == Kind::Write;
         self.has_new_reads |= request.head.reply_to.is_independent();
         self.held_bytes += request.bytes.len();
         self.held.push_back(request);
@@ -243,18 +246,27 @@ impl Router {
         }
         // A write may still be held when its client has been told of a timeout.
         let (mut writers, mut last) = (std::collections::BTreeSet::new(), None);
-        let (reads, others): (VecDeque<_>, _) =
-            self.held.drain(..).partition(|request @ Request { head, .. }| {
-                let name = head.reply_to.connection_name();
-                let goes = head.reply_to.is_independent() && !writers.contains(&name) && can_go(request);
-                if !goes && last.replace(name) != Some(name) {
-                    writers.insert(name);
-                }
-                goes
-            });
-        let has_reads = !reads.is_empty();
-        self.held.extend(reads.into_iter().chain(others));
-        has_reads
+        self.put_first(usize::MAX, |request @ Request { head, .. }| {
+            let name = head.reply_to.connection_name();
+            let goes = head.reply_to.is_independent() && !writers.contains(&name) && can_go(request);
+            if !goes && last.replace(name) != Some(name) {
+                writers.insert(name);
+            }
+            goes
+        })
+    }
+
+    /// Moves those of the first `count` held requests to the front that `goes` picks in order, and returns whether it has picked any.
+    pub(crate) fn put_first(&mut self, count: usize, goes: impl FnMut(&Request) -> bool) -> bool {
+        let (first, others): (Vec<_>, _) = self.held.drain(..count.min(self.held.len())).partition(goes);
+        let has_any = !first.is_empty();
+        first.into_iter().chain(others).rev().for_each(|request| self.held.push_front(request));
+        has_any
+    }
+
+    /// Whether a write has been held since the last call.
+    pub(crate) fn take_new_writes(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_writes)
     }
 
     /// Takes out all held requests, in order.
