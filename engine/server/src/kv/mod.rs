@@ -51,4 +51,6 @@ pub use redis::{
     Batch, Call, Command, Condition, DecodeError, KEY_BYTES_MAX, List, Position, SLOT_COUNT, SlotMap,
     VALUE_BYTES_MAX, codec, command, glob, hash, key_slot, slot,
 };
+#[doc(hidden)]
+pub use round::bundled_commands;
 pub use saved::{SavedKey, SavedKeys};

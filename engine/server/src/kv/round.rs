@@ -25,6 +25,13 @@ pub(crate) fn pieces<'b>(
         .flat_map(|(partition, section)| Pack(section).map(move |piece| (partition, piece)))
 }
 
+/// The encoded commands of an entry, in the order of their effects. `None`: it is no bundle.
+pub fn bundled_commands(entry: &[u8]) -> Option<Vec<&[u8]>> {
+    let bundle = Bundle::logged(entry)?;
+    let commands = Vec::from_iter(pieces(bundle, &(0..PARTITIONS)).map(|(_, piece)| piece));
+    (commands.len() == bundle.commands).then_some(commands)
+}
+
 /// Appends the reply that `write` makes. After an error nothing is appended.
 #[inline]
 pub(super) fn put_reply<E>(

@@ -70,11 +70,14 @@ struct Entry {
     bytes: usize,
     /// The command in hexadecimal digits.
     command: String,
+    /// The same for each command of a bundle.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    bundled: Vec<String>,
 }
 
 impl Entry {
     fn of(entry: &EntryView) -> Entry {
-        let hex = entry.command.iter().map(|byte| format!("{byte:02x}"));
+        let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
         Entry {
             index: entry.id.index.0,
             term: entry.id.term.0,
@@ -84,7 +87,8 @@ impl Entry {
                 raft::EntryKind::Membership => "membership",
             },
             bytes: entry.command.len(),
-            command: hex.collect(),
+            command: hex(&entry.command),
+            bundled: server::kv::bundled_commands(&entry.command).into_iter().flatten().map(hex).collect(),
         }
     }
 }
@@ -142,8 +146,9 @@ impl Line {
             self.bytes
         ))?;
         self.entries.iter().try_for_each(|entry| {
-            let Entry { index, term, kind, bytes, command } = entry;
-            output::print(format!("    {index}@{term} {kind}, {bytes} bytes: {command}"))
+            let Entry { index, term, kind, bytes, command, bundled } = entry;
+            output::print(format!("    {index}@{term} {kind}, {bytes} bytes: {command}"))?;
+            bundled.iter().try_for_each(|command| output::print(format!("        bundled: {command}")))
         })
     }
 }
@@ -211,5 +216,18 @@ mod tests {
         assert_eq!(parse_range("5.."), Ok((5, u64::MAX)));
         assert_eq!(parse_range("..=9"), Ok((0, 9)));
         assert!(parse_range("9..5").is_err() && parse_range("x").is_err() && parse_range("1..y").is_err());
+    }
+
+    #[test]
+    fn the_commands_of_a_bundle_are_listed() {
+        use node::app::bundle::Bundle;
+        let listed = |command| {
+            Entry::of(&EntryView { id: Default::default(), kind: raft::EntryKind::Command, command }).bundled
+        };
+        assert_eq!(
+            listed(Bundle::into_logged(Bundle::encode(2, &[b"\x02ab".to_vec(), b"\x01c".to_vec()]))),
+            ["6162", "63"]
+        );
+        assert!(listed(b"ab".to_vec()).is_empty());
     }
 }

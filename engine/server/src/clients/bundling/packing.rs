@@ -130,7 +130,7 @@ impl Packed {
     pub(super) fn unpack(&self, answer: &[u8], mut take: impl FnMut(Ticket, &[u8])) -> Option<Vec<Request>> {
         let (replies, members) = (self.in_order(round::replies(answer))?, &self.contents.members);
         let (mut joined, mut next, mut repeated) = (Vec::new(), 0, Vec::new());
-        for (place, Member { ticket, joining, pieces, .. }) in members.iter().enumerate() {
+        for (place, Member { ticket, kind, joining, pieces }) in members.iter().enumerate() {
             let own = &replies[next..][..*pieces];
             next += pieces;
             match joining {
@@ -139,7 +139,17 @@ impl Packed {
                 _ if own.iter().any(|reply| reply.is_empty()) => {
                     let rest = (place..members.len())
                         .take_while(|later| members[*later].ticket.socket == ticket.socket);
-                    if rest.clone().all(|later| members[later].kind == Kind::Read) {
+                    if *kind == Kind::Write {
+                        // A transaction has taken effect, so only its reads get the error.
+                        joined.clear();
+                        joining.join(
+                            &Vec::from_iter(
+                                own.iter().map(|reply| if reply.is_empty() { NO_ROOM } else { *reply }),
+                            ),
+                            &mut joined,
+                        );
+                        take(*ticket, &joined)
+                    } else if rest.clone().all(|later| members[later].kind == Kind::Read) {
                         repeated.extend(rest)
                     } else {
                         take(*ticket, NO_ROOM)

@@ -211,3 +211,21 @@ fn a_transaction_that_writes_and_gives_values_is_left_to_its_leader() {
         );
     }
 }
+
+#[test]
+fn a_transaction_tells_of_its_write_although_its_read_has_found_no_room() {
+    let mut planner = FakeCluster::new(1, Redirect::Proxy);
+    ["MULTI", "INCR a", "STRLEN a"].into_iter().for_each(|line| drop(planner.line(line)));
+    let Plan::Ask(asked, _) = plan(&mut planner.session, &[b"EXEC"], &planner.view, &mut Vec::new()) else {
+        panic!("EXEC asks its group")
+    };
+    let mut replies = Vec::new();
+    let again = pack(&[asked.bytes], 1)
+        .0
+        .unpack(b"\x04\0\0\0:1\r\n\0\0\0\0", |_, reply| replies.extend_from_slice(reply));
+    assert!(
+        again.unwrap().is_empty() && replies.starts_with(b"*2\r\n:1\r\n-ERR too many"),
+        "{}",
+        replies.escape_ascii()
+    );
+}
