@@ -1,13 +1,17 @@
 //! The key-value machine as a replica calls it: what a command costs when a million keys do not fit into the processor's caches, and what fetching
-//! ahead, as shards do, takes off it.
+//! ahead, as shards do, takes off it. The same for rounds on one core and on two.
 
 use std::hint::black_box;
+use std::sync::{Arc, mpsc};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use node::app::bundle::Bundle;
+use node::app::rounds::{RoundBundle, Share};
 use node::app::{Ahead, App, Cost, Intake, PREFETCHED_MAX, Pass};
 use raft::{EntryId, Index, Term};
 use ringraft::Level;
-use ringraft::kv::{Command, Condition, Kv, SLOT_COUNT};
+use ringraft::kv::{Command, Condition, Kv, SLOT_COUNT, key_slot};
+use snapshot::PARTITIONS;
 
 /// As in the server.
 #[global_allocator]
@@ -17,6 +21,8 @@ const KEYS: u32 = 1_000_000;
 const VALUE: [u8; 128] = [7; 128];
 /// Requests that are there at once.
 const BATCH: u64 = 64;
+/// The commands of a round: those of 256 connections with pipelines of 16.
+const ROUND: usize = 4096;
 
 fn key(number: u32) -> [u8; 16] {
     let mut key = *b"key:000000000000";
@@ -94,5 +100,54 @@ fn kv(criterion: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, kv);
+/// A round with one bundle of SETs.
+fn round_of(numbers: impl Iterator<Item = u32>) -> Arc<[RoundBundle]> {
+    let mut sections = vec![Vec::new(); PARTITIONS];
+    for key in numbers.take(ROUND).map(key) {
+        redis::pack::put(
+            &mut sections[usize::from(key_slot(&key)) * PARTITIONS / usize::from(SLOT_COUNT)],
+            &set(&key),
+        );
+    }
+    Arc::from([RoundBundle {
+        bytes: Bundle::into_logged(Bundle::encode(ROUND, &sections)),
+        is_awaited: true,
+    }])
+}
+
+fn rounds(criterion: &mut Criterion) {
+    let (mut machine, mut reply, mut random) =
+        (Kv::new(0..SLOT_COUNT), Vec::new(), fastrand::Rng::with_seed(1));
+    (0..KEYS).for_each(|number| apply(&mut machine, &set(&key(number)), &mut reply));
+    let all = Vec::from_iter((0..256).map(|_| round_of(std::iter::repeat_with(|| random.u32(..KEYS)))));
+    let [(to_worker, shares), (to_owner, results)] = [(); 2].map(|()| mpsc::channel::<Box<dyn Share>>());
+    std::thread::spawn(move || {
+        shares.iter().try_for_each(|mut share| {
+            share.run();
+            to_owner.send(share)
+        })
+    });
+    let (mut group, mut next) = (criterion.benchmark_group("round"), all.iter().cycle());
+    group.throughput(Throughput::Elements(ROUND as u64));
+    for (name, ranges) in
+        [("in series", &[][..]), ("on two cores", &[0..PARTITIONS / 2, PARTITIONS / 2..PARTITIONS])]
+    {
+        group.bench_function(name, |bencher| {
+            bencher.iter(|| {
+                let round = next.next().expect("a cycle has no end");
+                let mut shares = machine.fork(round, ranges).expect("nothing is locked");
+                if let Some(second) = shares.pop() {
+                    to_worker.send(second).expect("the worker runs");
+                    shares[0].run();
+                    shares.extend(results.recv());
+                }
+                machine.take_back(shares);
+                apply(&mut machine, &round[0].bytes, &mut reply);
+                assert!(reply.ends_with(b"+OK\r\n"));
+            });
+        });
+    }
+}
+
+criterion_group!(benches, kv, rounds);
 criterion_main!(benches);
