@@ -161,7 +161,7 @@ fn a_mistake_fails_the_whole_transaction_with_its_cause() {
         .unwrap_err()
     };
     assert_eq!(fails(|tx| tx.add("text", 1)), MapError::NoCounter("text".into()));
-    assert_eq!(fails(|tx| tx.add("most", 1)), MapError::NoCounter("most".into()));
+    assert_eq!(fails(|tx| tx.add("most", 1)), MapError::Overflow("most".into()));
     assert_eq!(fails(|tx| tx.put(vec![1; 1 << 17], "")), MapError::KeyTooLong(1 << 17));
     assert_eq!(fails(|tx| tx.delete(LOCKS)), MapError::KeyOfLocks);
     assert_eq!(fails(|tx| (0..33).for_each(|key| tx.put([key], vec![0; 1 << 20]))), MapError::TooLarge);
@@ -275,4 +275,57 @@ fn a_load_stores_what_it_has_while_its_stream_waits() {
     let (_test, map) = map();
     assert_eq!(map.load_stream(stream::iter(numbered(3)).chain(stream::pending())).now_or_never(), None);
     assert_eq!(map.page(.., 9).wait().unwrap().len(), 3);
+}
+
+#[test]
+fn a_closure_cannot_write_to_its_map_past_its_transaction() {
+    let [(test, map), (_other_test, other)] = [map(), map()];
+    let inside = wait(map.transact(async |tx| {
+        tx.put("outer", "");
+        other.put("key", "").await?;
+        Ok([
+            Map::new(test.group()).put("key", "").await,
+            map.load([("key", "")]).await.map(drop).map_err(MapError::from),
+            map.transact(async |_| Ok(())).await,
+            other.transact(async |_| map.delete("key").await).await,
+        ])
+    }));
+    assert_eq!(inside, Ok([const { Err(MapError::InTransaction) }; 4]));
+    assert_eq!(map.page(.., 9).wait(), Ok(vec![("outer".into(), vec![])]));
+
+    // Another task on the thread of a waiting closure may write.
+    let mut waiting = Box::pin(map.transact(async |_| std::future::pending::<Result<(), _>>().await));
+    assert_eq!((waiting.as_mut().now_or_never(), map.put("key", "").wait()), (None, Ok(())));
+}
+
+#[test]
+fn a_running_scan_sees_changes_but_no_added_keys() {
+    let (_test, map) = map();
+    wait(map.load(["a", "b", "c", "d"].map(|key| (key, "old")))).unwrap();
+    let (tx, mut seen) = (map.begin().wait().unwrap(), Vec::new());
+    tx.put("e", "old");
+    for (key, value) in tx.range(..).limit(99).into_iter().map(Result::unwrap) {
+        tx.put([&key[..], b"/copy"].concat(), "");
+        ["b", "d", "e"].into_iter().for_each(|key| tx.delete(key));
+        ["c", "d", "e"].into_iter().for_each(|key| tx.put(key, "new"));
+        seen.push([key, value].concat());
+    }
+    assert_eq!(seen, [b"aold", b"cnew", b"dnew", b"enew"]);
+    assert_eq!((tx.range(..).count().wait(), tx.commit().wait()), (Ok(7), Ok(())));
+}
+
+#[test]
+fn a_row_of_another_type_is_named() {
+    const AGES: Table<String, u8> = Table::new("people");
+    let ((_test, map), key) = (map(), "ada".to_owned());
+    map.table(Table::new("people")).put(&key, &"text".to_owned()).wait().unwrap();
+    let snapshot = map.snapshot().wait().unwrap();
+    for error in [
+        map.table(AGES).get(&key).wait().unwrap_err(),
+        map.table(AGES).page(.., 1).wait().unwrap_err(),
+        snapshot.table(AGES).get_many([&key]).wait().unwrap_err(),
+        snapshot.table(AGES).range(..).first().wait().unwrap_err(),
+    ] {
+        assert!(["people", "ada"].iter().all(|name| error.to_string().contains(name)), "{error}");
+    }
 }

@@ -20,6 +20,9 @@ use crate::link::{AwaitedSnapshot, Link, Sending};
 /// The largest command, in bytes: what one entry holds.
 pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
 
+/// The address of a link, and a group behind it.
+pub(crate) type Identity = (usize, GroupId);
+
 /// A handle to one group: cheap to clone, usable from any thread and any executor.
 ///
 /// It works on every node of the cluster, whichever leads the group: requests are passed on to the leader,
@@ -55,6 +58,11 @@ impl Group {
     /// This group's number.
     pub fn id(&self) -> GroupId {
         self.id
+    }
+
+    /// What its handles from one engine or client have in common.
+    pub(crate) fn identity(&self) -> Identity {
+        (Arc::as_ptr(&self.link).addr(), self.id)
     }
 
     /// Replicates `command` and applies it; the answer is what `StateMachine::apply` replied on the

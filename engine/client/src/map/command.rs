@@ -87,7 +87,14 @@ pub(super) enum Refusal {
     /// It would change what an older transaction has reserved.
     Reserved,
     /// It cannot add to this key.
-    NoCounter(ByteBuf),
+    NoSum(ByteBuf, NoSum),
+}
+
+/// Why a number cannot be added to a value.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum NoSum {
+    NoCounter,
+    Overflow,
 }
 
 /// A number that is added to a value, by the encoding of that.
@@ -100,27 +107,32 @@ pub(super) enum Addend {
 }
 
 impl Addend {
-    /// The sum with a value, or with 0 for a missing key. `None`: that is no such number, or the sum overflows.
-    pub(super) fn to(self, value: Option<&[u8]>) -> Option<Vec<u8>> {
+    /// The sum with a value, or with 0 for a missing key.
+    pub(super) fn to(self, value: Option<&[u8]>) -> Result<Vec<u8>, NoSum> {
+        let add = |before: Option<i64>, addend| {
+            before.ok_or(NoSum::NoCounter)?.checked_add(addend).ok_or(NoSum::Overflow)
+        };
         match self {
             Addend::Bytes(addend) => {
-                let before = i64::from_le_bytes(value.unwrap_or(&[0; 8]).try_into().ok()?);
-                Some(before.checked_add(addend)?.to_le_bytes().into())
+                let before = value.unwrap_or(&[0; 8]).try_into().ok().map(i64::from_le_bytes);
+                Ok(add(before, addend)?.to_le_bytes().into())
             }
             Addend::Row(addend) => {
                 let (before, mut sum) =
-                    (value.map_or(Ok(0), |row| Format::Named.decode(row)).ok()?, Vec::new());
-                Format::Named.encode(&addend.checked_add(before)?, &mut sum).ok().map(|()| sum)
+                    (value.map_or(Ok(0), |row| Format::Named.decode(row)).ok(), Vec::new());
+                Format::Named.encode(&add(before, addend)?, &mut sum).expect("a number can be written");
+                Ok(sum)
             }
         }
     }
 
-    pub(super) fn and(self, other: Addend) -> Option<Addend> {
-        match (self, other) {
+    pub(super) fn and(self, other: Addend) -> Result<Addend, NoSum> {
+        let sum = match (self, other) {
             (Addend::Bytes(one), Addend::Bytes(other)) => one.checked_add(other).map(Addend::Bytes),
             (Addend::Row(one), Addend::Row(other)) => one.checked_add(other).map(Addend::Row),
-            _ => None,
-        }
+            _ => return Err(NoSum::NoCounter),
+        };
+        sum.ok_or(NoSum::Overflow)
     }
 }
 
@@ -150,6 +162,13 @@ impl Commit {
         self.clauses
             .iter()
             .filter_map(|clause| if let Clause::Clear(span) = clause { Some(span) } else { None })
+    }
+
+    /// Whether it changes a key of a span.
+    pub(super) fn writes_in(&self, span: &Span) -> bool {
+        let mut keys = self.changes.iter().map(|(key, _)| key).chain(self.adds().map(|(key, _)| key));
+        keys.any(|key| span.contains(key))
+            || self.cleared().any(|other| span.contains(&other.start) || other.contains(&span.start))
     }
 
     /// The longest key that it may put.

@@ -2,7 +2,7 @@
 
 use machine::{FormatError, VALUE_BYTES_MAX};
 
-use super::command::OWN_KEY_BYTES_MAX;
+use super::command::{NoSum, OWN_KEY_BYTES_MAX};
 use crate::error::{ProposeError, QueryError, WatchError};
 
 /// Why the map did not do something.
@@ -43,13 +43,19 @@ pub enum MapError {
     #[error("not applied: what the transaction has read has changed since; run it again")]
     Conflict,
     /// The snapshot of a read is gone. Take a new one, or run the transaction again.
-    #[error(
-        "the snapshot has expired: it kept too much memory or disk, the node that had it stopped or leads no more, a client did not use it for a minute, or its transaction has ended"
-    )]
-    Expired,
-    /// An add has met a value that is no counter of its kind, or its sum is no `i64`. Nothing was changed.
-    #[error("cannot add to the key \"{}\": its value is no counter, or the sum is no i64", front_of(.0))]
+    #[error("the snapshot has expired: {0}")]
+    Expired(Expiry),
+    /// An add has met a value that is no counter of its kind. Nothing was changed.
+    #[error("cannot add to the key \"{}\": its value is no counter", front_of(.0))]
     NoCounter(Vec<u8>),
+    /// The sum of an add is no `i64`. Nothing was changed.
+    #[error("cannot add to the key \"{}\": the sum overflows an i64", front_of(.0))]
+    Overflow(Vec<u8>),
+    /// A closure of [`Map::transact`](super::Map::transact) has written to its map, or called `transact` on it. That call has changed nothing.
+    #[error(
+        "a closure of `transact` must write through its transaction, not through the map: it may run several times"
+    )]
+    InTransaction,
     /// A transaction writes too much. Nothing was changed.
     #[error(
         "a transaction may write 32 MiB, in which each change counts 8 bytes more than its key and value: use Map::load for more"
@@ -68,6 +74,24 @@ pub enum MapError {
     Level,
 }
 
+/// Why a snapshot is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Expiry {
+    /// It was the oldest when its node's snapshots exceeded their bounds.
+    #[error("it was the oldest when the open snapshots kept too much")]
+    Revoked,
+    /// The replica in this process has stopped, or is about to for a damaged file.
+    #[error("its replica has stopped")]
+    Stopped,
+    /// The leader has changed, has revoked it, or has seen no read for a minute. A leader keeps no record of which.
+    #[error("the leader does not hold it, as after a change of leader or a minute without a read")]
+    NotHeld,
+    /// A scan was used after the commit of its transaction.
+    #[error("its transaction has ended")]
+    Ended,
+}
+
 fn front_of(key: &[u8]) -> impl std::fmt::Display {
     key[..key.len().min(64)].escape_ascii()
 }
@@ -78,7 +102,7 @@ impl MapError {
         match self {
             MapError::Write(error) => error.is_retryable(),
             MapError::Read(error) => error.is_retryable(),
-            MapError::Conflict | MapError::Expired => true,
+            MapError::Conflict | MapError::Expired(_) => true,
             _ => false,
         }
     }
@@ -94,6 +118,13 @@ impl MapError {
             MapError::Level
         } else {
             error.into()
+        }
+    }
+
+    pub(super) fn of_sum(key: &[u8], cause: NoSum) -> MapError {
+        match cause {
+            NoSum::NoCounter => MapError::NoCounter(key.to_vec()),
+            NoSum::Overflow => MapError::Overflow(key.to_vec()),
         }
     }
 }

@@ -199,7 +199,10 @@ impl Queue {
         match self.handle.watch(own(prefix), after).recv().await {
             Ok(_) => Ok(()),
             // Without a history this may happen again and again.
-            Err(WatchError::TooOld { .. }) => self.back_off(MapError::Expired).await,
+            Err(WatchError::TooOld { .. }) => {
+                self.handle.group().tasks().back_off().await;
+                Ok(())
+            }
             Err(error) => Err(error.into()),
         }
     }

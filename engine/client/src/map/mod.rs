@@ -30,7 +30,7 @@ use machine::{Found, Question};
 
 pub use answer::Answer;
 pub use batch::Batch;
-pub use error::MapError;
+pub use error::{Expiry, MapError};
 pub use leases::Lease;
 pub use load::LoadError;
 pub use locks::{Holder, LOCKS, Lock};
@@ -132,7 +132,8 @@ impl Map {
         })
     }
 
-    /// Gives a key a value.
+    /// Gives a key a value. If that keeps a [transaction](Map::transact) of this program from committing, the answer waits for the
+    /// transaction, for at most 10 s. So do those of all writes of the map.
     pub fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Answer<()> {
         self.change(Batch::new().put(key, value))
     }
@@ -169,9 +170,22 @@ impl Map {
 
     /// Sends a batch. The answer is its revision, and whether its conditions hold.
     fn send(&self, batch: &Batch) -> impl Future<Output = Result<(u64, bool), MapError>> + Send + use<> {
-        let done = self.check(batch).map(|group| group.write(batch.id.as_deref(), &batch.commit));
+        let sent = self.check(batch).and_then(|group| {
+            transaction::check_outside(group.group())?;
+            Ok((
+                transaction::delay_of(group.group(), &batch.commit),
+                group.write(batch.id.as_deref(), &batch.commit),
+            ))
+        });
         let error = if batch.commit.needs_dating() { MapError::of_dated } else { MapError::from };
-        async move { done?.await.map_err(error) }
+        async move {
+            let (delay, done) = sent?;
+            let result = done.await;
+            if let (Some(delay), Ok((_, true))) = (delay, &result) {
+                delay.await;
+            }
+            result.map_err(error)
+        }
     }
 
     /// [`Map::commit`], which answers the revision of the changes. `None`: nothing has changed.

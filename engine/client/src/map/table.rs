@@ -30,16 +30,20 @@ impl Map {
 impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> MapTable<K, V> {
     /// The value of a key.
     pub fn get(&self, key: &K) -> Answer<Option<V>> {
-        let (table, value) = (self.table, self.map.get(self.table.encode_key(key)));
-        Answer::new(async move { Ok(value.await?.map(|value| table.decode_value(&value)).transpose()?) })
+        let (table, key) = (self.table, self.table.encode_key(key));
+        let value = self.map.get(&key);
+        Answer::new(
+            async move { Ok(value.await?.map(|value| table.decode_value_of(&key, &value)).transpose()?) },
+        )
     }
 
     /// The value of a key with its revision, as [`Map::get_with_revision`] gives them.
     pub fn get_with_revision(&self, key: &K) -> Answer<(Option<V>, u64)> {
-        let (table, found) = (self.table, self.map.get_with_revision(self.table.encode_key(key)));
+        let (table, key) = (self.table, self.table.encode_key(key));
+        let found = self.map.get_with_revision(&key);
         Answer::new(async move {
             let (value, revision) = found.await?;
-            Ok((value.map(|value| table.decode_value(&value)).transpose()?, revision))
+            Ok((value.map(|value| table.decode_value_of(&key, &value)).transpose()?, revision))
         })
     }
 
@@ -116,7 +120,10 @@ impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> MapTable<K, V>
         self.map.watch(table.encode_prefix(prefix), after).map(move |event| {
             let Event { revision, changes, .. } = event?;
             let rows = changes.into_iter().map(|(key, value)| {
-                Ok((table.decode_key(&key)?, value.map(|value| table.decode_value(&value)).transpose()?))
+                Ok((
+                    table.decode_key(&key)?,
+                    value.map(|value| table.decode_value_of(&key, &value)).transpose()?,
+                ))
             });
             Ok((revision, rows.collect::<Result<_, MapError>>()?))
         })

@@ -43,7 +43,10 @@ impl Update {
         }
         let rows = self.changes.iter().filter(|(key, _)| key.starts_with(&prefix));
         rows.map(|(key, value)| {
-            Ok((table.decode_key(key)?, value.as_deref().map(|value| table.decode_value(value)).transpose()?))
+            Ok((
+                table.decode_key(key)?,
+                value.as_deref().map(|value| table.decode_value_of(key, value)).transpose()?,
+            ))
         })
         .collect()
     }

@@ -18,7 +18,9 @@ pub const PAGE_KEYS: usize = 2048;
 pub enum Unread {
     /// It needs the disk, and may not wait.
     NotYet,
-    /// The snapshot is revoked, or its files are damaged.
+    /// The snapshot has kept too much.
+    Revoked,
+    /// Its replica has stopped, or its files are damaged.
     Gone,
 }
 

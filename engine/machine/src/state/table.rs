@@ -112,12 +112,22 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         Format::Named.decode(bytes)
     }
 
+    /// Reads the value of an encoded key. Its error names the table and that key.
+    #[doc(hidden)]
+    pub fn decode_value_of(self, key: &[u8], value: &[u8]) -> Result<V, FormatError> {
+        self.decode_value(value).map_err(|error| {
+            let key = key.get(self.named(&()).len()..).unwrap_or_default();
+            let front = key[..key.len().min(48)].escape_ascii();
+            FormatError::new(format_args!("the key \"{front}\" of table {:?}: {error}", self.name))
+        })
+    }
+
     /// Reads a key with its value.
     ///
     /// # Errors
     /// The bytes are not of this table's types.
     pub fn decode_row(self, key: &[u8], value: &[u8]) -> Result<(K, V), FormatError> {
-        Ok((self.decode_key(key)?, self.decode_value(value)?))
+        Ok((self.decode_key(key)?, self.decode_value_of(key, value)?))
     }
 
     fn named(self, key: &impl Key) -> Vec<u8> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use crossbeam_utils::sync::ShardedLock;
@@ -27,22 +27,22 @@ const LAG_TIMEOUT: Duration = Duration::from_millis(500);
 /// A snapshot that its shard can revoke.
 pub(crate) struct Revocable {
     revision: u64,
-    /// Keeps new readers away, so that the shard soon finds the lock free.
-    is_revoked: AtomicBool,
+    /// Why it has ended. It keeps new readers away, so that the shard soon finds the lock free.
+    end: OnceLock<Unread>,
     keys: ShardedLock<Option<ReadSnapshot>>,
 }
 
 impl Revocable {
     #[inline]
     pub(crate) fn read<T>(&self, read: impl FnOnce(Layers<'_>) -> Result<T, Unread>) -> Result<T, Unread> {
-        let keys =
-            (!self.is_revoked.load(SeqCst)).then(|| self.keys.read().ok()).flatten().ok_or(Unread::Gone)?;
-        read(keys.as_ref().ok_or(Unread::Gone)?.layers())
+        let keys = self.end.get().is_none().then(|| self.keys.read().ok()).flatten();
+        let layers = keys.as_deref().and_then(Option::as_ref).map(ReadSnapshot::layers);
+        read(layers.ok_or_else(|| self.end.get().copied().unwrap_or(Unread::Gone))?)
     }
 
     /// False: a reader still has its keys.
-    fn revoke(&self) -> bool {
-        self.is_revoked.store(true, SeqCst);
+    fn revoke(&self, cause: Unread) -> bool {
+        self.end.get_or_init(|| cause);
         self.keys.try_write().map(|mut keys| *keys = None).is_ok()
     }
 }
@@ -185,11 +185,11 @@ impl ReadSnapshots {
     fn take(&self, store: &mut Store, revision: u64) -> Arc<Revocable> {
         let Open { now, all, .. } = &mut *lock(&self.open);
         let newest = all.last().and_then(|(snapshot, _)| snapshot.upgrade());
-        newest.filter(|newest| newest.revision == revision && !newest.is_revoked.load(SeqCst)).unwrap_or_else(
+        newest.filter(|newest| newest.revision == revision && newest.end.get().is_none()).unwrap_or_else(
             || {
                 let new = Arc::new(Revocable {
                     revision,
-                    is_revoked: false.into(),
+                    end: OnceLock::new(),
                     keys: store.read_snapshot().into(),
                 });
                 all.push((Arc::downgrade(&new), *now));
@@ -267,7 +267,9 @@ impl ReadSnapshots {
                         ..found
                     }
                 }
-                _ if snapshot.revoke() => (*weak, found.revoked) = (Weak::new(), found.revoked + 1),
+                _ if snapshot.revoke(Unread::Revoked) => {
+                    (*weak, found.revoked) = (Weak::new(), found.revoked + 1)
+                }
                 _ => {}
             }
         }
@@ -283,7 +285,7 @@ impl ReadSnapshots {
         open.all
             .iter()
             .filter_map(|(snapshot, _)| snapshot.upgrade())
-            .for_each(|snapshot| _ = snapshot.revoke());
+            .for_each(|snapshot| _ = snapshot.revoke(Unread::Gone));
     }
 }
 
@@ -312,7 +314,7 @@ mod tests {
         );
         let reads = all.iter().map(|snapshot| snapshot.get(b"key", Disk::Avoid, &mut |_| {}));
         assert!(
-            reads.eq([Err(Unread::Gone), Ok(()), Ok(()), Ok(())]) && (found.open, found.revoked) == (3, 1)
+            reads.eq([Err(Unread::Revoked), Ok(()), Ok(()), Ok(())]) && (found.open, found.revoked) == (3, 1)
         );
         all.extend((5..5000).map(|revision| snapshots.take(&mut present, revision)));
         assert_eq!(snapshots.review(Time(9), None, AMPLE).open, OPEN_SNAPSHOTS_MAX as u64);

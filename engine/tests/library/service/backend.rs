@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::thread::scope;
 
+use ringraft::map::Expiry;
 use ringraft::{Database, Engine, LocalCluster, Map, MapError, MetricValue, Reader, Table, wait};
 
 use super::versions::{released, upgrade};
@@ -63,7 +64,7 @@ fn a_database_becomes_the_first_node_of_a_cluster() {
     assert_says(database.engine().add_member_blocking(2, two), "Engine::embedded");
     let snapshot = database.snapshot().wait().unwrap();
     drop(database);
-    assert_eq!(balances(&snapshot), Err(MapError::Expired));
+    assert_eq!(balances(&snapshot), Err(MapError::Expired(Expiry::Stopped)));
     wait(transfer(&open().unwrap(), 1, 2)).unwrap();
 
     let first = node(1, dir.path(), &[one]).start(Map::machine).unwrap();
@@ -95,6 +96,34 @@ fn a_hot_key_starves_no_caller_and_costs_few_entries() {
 }
 
 #[test]
+fn plain_puts_starve_no_transaction_of_their_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let map = &Database::open(dir.path()).unwrap();
+    scope(|threads| {
+        let running = Arc::new(());
+        for running in [(); 4].map(|()| Arc::downgrade(&running)) {
+            threads.spawn(move || {
+                while running.strong_count() > 0 {
+                    map.put("hot", "plain").wait().unwrap();
+                }
+            });
+        }
+        for _ in 0..5 {
+            let runs = std::cell::Cell::new(0);
+            let slow = async |tx: &ringraft::Transaction| {
+                assert!(runs.replace(runs.get() + 1) < 100, "it starves");
+                tx.put("copy", tx.get("hot").await?.unwrap_or_default());
+                tx.add("commits", 1);
+                // Each of these waits for the puts that are under way.
+                (0..20).try_for_each(|_| map.revision().wait().map(drop))
+            };
+            wait(map.transact(slow)).unwrap();
+        }
+    });
+    assert_eq!(map.get("commits").wait(), Ok(Some(5_i64.to_le_bytes().into())));
+}
+
+#[test]
 fn threads_see_a_constant_sum_beside_flushes_compactions_and_changes_of_leader() {
     let cluster = three();
     let mut maps = Vec::from_iter(cluster.nodes().iter().map(|node| node.map().unwrap()));
@@ -114,7 +143,7 @@ fn threads_see_a_constant_sum_beside_flushes_compactions_and_changes_of_leader()
                         Ok(all) => assert_eq!((all.len(), all.iter().sum()), (300, 0)),
                         Err(error) => assert_eq!(
                             (seed, error),
-                            (3, MapError::Expired),
+                            (3, MapError::Expired(Expiry::NotHeld)),
                             "only a client's ends with its leader"
                         ),
                     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use self::changed::Place;
-pub(super) use self::reservations::RESERVED_MAX;
+pub(super) use self::reservations::{RESERVED_MAX, spans_of};
 use super::keys::{DATA, own};
 use crate::map::command::{Commit, Pair};
 

@@ -61,7 +61,7 @@ pub(super) fn admit(
         let mut older = all.range(..ticket).flat_map(|(_, (_, spans))| spans);
         let refusal = match &outdated {
             Some(read) => Refusal::Conflict(read.start.clone().into()),
-            None if older.any(|span| changes(commit, span)) && !mutant!("map.reservation_ignored") => {
+            None if older.any(|span| commit.writes_in(span)) && !mutant!("map.reservation_ignored") => {
                 Refusal::Reserved
             }
             None => return None,
@@ -85,17 +85,12 @@ pub(super) fn admit(
     })
 }
 
-fn changes(commit: &Commit, span: &Span) -> bool {
-    let mut keys = commit.changes.iter().map(|(key, _)| key).chain(commit.adds().map(|(key, _)| key));
-    keys.any(|key| span.contains(key))
-        || commit.cleared().any(|other| span.contains(&other.start) || other.contains(&span.start))
-}
-
 fn covers(outer: &Span, inner: &Span) -> bool {
     outer.start <= inner.start && (outer.end.is_none() || inner.end.is_some() && inner.end <= outer.end)
 }
 
-fn spans_of(Reads { keys, spans, .. }: &Reads) -> Vec<Span> {
+/// The few spans that a reservation has for these reads.
+pub(in crate::map) fn spans_of(Reads { keys, spans, .. }: &Reads) -> Vec<Span> {
     let all =
         keys.iter().map(|(key, _)| span_of(&(key..=key))).chain(spans.iter().map(|(span, _)| span.clone()));
     let bytes = |span: &Span| span.start.len() + span.end.as_ref().map_or(0, Vec::len);

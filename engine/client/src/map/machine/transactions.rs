@@ -31,8 +31,10 @@ pub(super) fn prepare(entry: &Entry, commit: &mut Commit, tx: &mut Tx<'_>) -> Re
     for (key, sum) in Vec::from_iter(
         commit.adds().map(|(key, addend)| (key.clone(), tx.get(own(key)).map(|value| addend.to(value)))),
     ) {
-        let Some(sum) = sum? else { return refuse(&Refusal::NoCounter(key), tx) };
-        sums.push((key, Some(sum.into())));
+        match sum? {
+            Ok(sum) => sums.push((key, Some(sum.into()))),
+            Err(cause) => return refuse(&Refusal::NoSum(key, cause), tx),
+        }
     }
     let deleted = clear(entry, commit, tx)?;
     commit.changes.splice(0..0, deleted.into_iter().chain(sums));

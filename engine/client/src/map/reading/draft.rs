@@ -29,7 +29,7 @@ impl Write {
     pub(super) fn over(self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Vec<u8>>, MapError> {
         match self {
             Write::Set(value) => Ok(value),
-            Write::Add(addend) => addend.to(value).map(Some).ok_or_else(|| MapError::NoCounter(key.to_vec())),
+            Write::Add(addend) => addend.to(value).map(Some).map_err(|cause| MapError::of_sum(key, cause)),
         }
     }
 
@@ -46,7 +46,9 @@ pub(in crate::map) struct Draft {
     spans: Vec<(Span, u64)>,
     /// The deleted ranges, which come before the `writes`.
     ranges: Writes,
-    writes: BTreeMap<Vec<u8>, Write>,
+    /// Each with the number of the `scans` that had begun at the first write of its key.
+    writes: BTreeMap<Vec<u8>, (Write, u64)>,
+    scans: u64,
     bytes: usize,
     /// The locks that it requires.
     pub(in crate::map) conditions: Batch,
@@ -76,11 +78,29 @@ impl Draft {
         }
     }
 
+    /// Gives a new scan its number.
+    pub(super) fn begin_scan(&mut self) -> u64 {
+        self.scans += 1;
+        self.scans
+    }
+
+    /// Whether it has first written a key after a scan began.
+    pub(super) fn is_newer(&self, key: &[u8], scan: u64) -> bool {
+        self.writes.get(key).is_some_and(|(_, scans)| *scans >= scan)
+    }
+
+    fn is_cleared(&self, key: &[u8]) -> bool {
+        let before = self.ranges.cleared.range::<[u8], _>((Unbounded, Included(key))).next_back();
+        before.is_some_and(|(_, end)| end.as_deref().is_none_or(|end| key < end))
+    }
+
     pub(super) fn write_of(&self, key: &[u8]) -> Result<Option<Write>, MapError> {
         self.check()?;
-        let before = self.ranges.cleared.range::<[u8], _>((Unbounded, Included(key))).next_back();
-        let is_cleared = before.is_some_and(|(_, end)| end.as_deref().is_none_or(|end| key < end));
-        Ok(self.writes.get(key).cloned().or(is_cleared.then_some(Write::Set(None))))
+        Ok(self
+            .writes
+            .get(key)
+            .map(|(write, _)| write.clone())
+            .or(self.is_cleared(key).then_some(Write::Set(None))))
     }
 
     pub(super) fn first_written(&self, span: &Span, descending: bool) -> Result<Option<&[u8]>, MapError> {
@@ -124,19 +144,21 @@ impl Draft {
                 None => write,
                 Some(Write::Set(value)) => Write::Set(write.over(&key, value.as_deref())?),
                 Some(Write::Add(earlier)) => {
-                    Write::Add(earlier.and(addend).ok_or_else(|| MapError::NoCounter(key.clone()))?)
+                    Write::Add(earlier.and(addend).map_err(|cause| MapError::of_sum(&key, cause))?)
                 }
             },
         };
-        self.bytes -= self.writes.get(&key).map_or(0, |earlier| earlier.bytes(&key));
+        let earlier = self.writes.get(&key);
+        let first = earlier.map_or(self.scans, |(_, scans)| *scans);
+        self.bytes -= earlier.map_or(0, |(earlier, _)| earlier.bytes(&key));
         self.count(write.bytes(&key))?;
-        self.writes.insert(key, write);
+        self.writes.insert(key, (write, first));
         Ok(())
     }
 
     pub(in crate::map) fn clear(&mut self, span: Span) -> Result<(), MapError> {
         while let Some(key) = self.first_written(&span, false)?.map(<[u8]>::to_vec) {
-            self.bytes -= self.writes.remove(&key).map_or(0, |write| write.bytes(&key));
+            self.bytes -= self.writes.remove(&key).map_or(0, |(write, _)| write.bytes(&key));
         }
         self.count(CHANGE_BYTES + span.start.len() + span.end.as_ref().map_or(0, Vec::len))?;
         self.ranges.clear(span.start, span.end);
@@ -161,7 +183,7 @@ impl Draft {
         commit
             .clauses
             .extend(self.ranges.cleared.into_iter().map(|(start, end)| Clause::Clear(Span { start, end })));
-        for (key, write) in self.writes {
+        for (key, (write, _)) in self.writes {
             match write {
                 Write::Set(value) => commit.changes.push((key.into(), value.map(Into::into))),
                 Write::Add(addend) => commit.clauses.push(Clause::Add(key.into(), addend)),

@@ -161,7 +161,7 @@ impl Reader {
 
     /// The keys of a range with their values, ascending. It leaves out the keys of locks.
     pub fn range(&self, range: impl KeyRange) -> Scan<Vec<u8>, (Vec<u8>, Vec<u8>)> {
-        Scan::new(self.share(), span_of(&range), |key| Ok(key.to_vec()), |value| Ok(value.to_vec()))
+        Scan::new(self.share(), span_of(&range), |key| Ok(key.to_vec()), |_, value| Ok(value.to_vec()))
     }
 
     /// The same for the keys with a prefix.
@@ -204,17 +204,22 @@ pub struct ReadTable<'r, K, V> {
 impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> ReadTable<'_, K, V> {
     /// The value of a key.
     pub fn get(&self, key: &K) -> Answer<Option<V>> {
-        let (table, value) = (self.table, self.reader.get(self.table.encode_key(key)));
-        Answer::new(async move { Ok(value.await?.map(|value| table.decode_value(&value)).transpose()?) })
+        let (table, key) = (self.table, self.table.encode_key(key));
+        let value = self.reader.get(&key);
+        Answer::new(
+            async move { Ok(value.await?.map(|value| table.decode_value_of(&key, &value)).transpose()?) },
+        )
     }
 
     /// The values of several keys, in their order.
     pub fn get_many<'k>(&self, keys: impl IntoIterator<Item = &'k K>) -> Answer<Vec<Option<V>>> {
         let table = self.table;
-        let values = self.reader.get_many(keys.into_iter().map(|key| table.encode_key(key)));
-        let decode =
-            move |value: Option<Vec<u8>>| Ok(value.map(|value| table.decode_value(&value)).transpose()?);
-        Answer::new(async move { values.await?.into_iter().map(decode).collect() })
+        let keys = Vec::from_iter(keys.into_iter().map(|key| table.encode_key(key)));
+        let values = self.reader.get_many(&keys);
+        let decode = move |(value, key): (Option<Vec<u8>>, Vec<u8>)| {
+            Ok(value.map(|value| table.decode_value_of(&key, &value)).transpose()?)
+        };
+        Answer::new(async move { values.await?.into_iter().zip(keys).map(decode).collect() })
     }
 
     /// The rows of a range, ascending.
@@ -243,7 +248,7 @@ impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> ReadTable<'_, 
             self.reader.share(),
             span,
             move |key| table.decode_key(key),
-            move |value| table.decode_value(value),
+            move |key, value| table.decode_value_of(key, value),
         )
     }
 }

@@ -18,8 +18,8 @@ type Decode<T> = Box<dyn Fn(Row<'_>) -> Result<T, FormatError> + Send>;
 /// The items `T` of a range of keys `K`, which are read a page at a time. It is a `Stream`, and on a plain thread a `for` loop
 /// takes it. It ends after its first error.
 ///
-/// In a transaction, only the part that was taken counts as read. The transaction may write meanwhile, and the scan sees the
-/// writes that lie ahead of it.
+/// In a transaction, only the part that was taken counts as read. The transaction may write meanwhile. The scan sees the
+/// new values and deletions ahead of it, but no key that is new since it began.
 #[must_use = "a scan reads nothing until its items are taken"]
 pub struct Scan<K, T> {
     walk: RangeWalk,
@@ -32,9 +32,9 @@ impl<K, V> Scan<K, (K, V)> {
         reader: Reader,
         span: Span,
         key: impl Fn(&[u8]) -> Result<K, FormatError> + Copy + Send + 'static,
-        value: impl Fn(&[u8]) -> Result<V, FormatError> + Send + 'static,
+        value: impl Fn(&[u8], &[u8]) -> Result<V, FormatError> + Send + 'static,
     ) -> Scan<K, (K, V)> {
-        let item = Box::new(move |row: Row<'_>| Ok((key(row.key)?, value(row.value)?)));
+        let item = Box::new(move |row: Row<'_>| Ok((key(row.key)?, value(row.key, row.value)?)));
         Scan { walk: RangeWalk::new(reader, span), key: Box::new(move |row| key(row.key)), item }
     }
 

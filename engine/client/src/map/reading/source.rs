@@ -12,7 +12,7 @@ use super::Cursor;
 use crate::group::Handle;
 use crate::link::blocking::{may_block, offload};
 use crate::map::keys::revision_key;
-use crate::map::{MapError, MapMachine, wrong_answer};
+use crate::map::{Expiry, MapError, MapMachine, wrong_answer};
 
 /// A stale snapshot waits this often for a busy replica, since there may be no leader to turn to.
 const STALE_WAITS: u32 = 60;
@@ -55,7 +55,9 @@ async fn locally<T: Send + 'static>(
         Err(Unread::NotYet) => read(&**keys, Disk::Wait),
         result => result,
     };
-    result.map_err(|_| MapError::Expired)
+    result.map_err(|cause| {
+        MapError::Expired(if cause == Unread::Revoked { Expiry::Revoked } else { Expiry::Stopped })
+    })
 }
 
 impl Source {
@@ -86,7 +88,7 @@ impl Source {
             }
             Place::Leader(hold) => {
                 let answer = self.group.ask_snapshot(&SnapshotQuery::Read(*hold, reading)).await?;
-                answer.and_then(|(_, page)| page).ok_or(MapError::Expired)
+                answer.and_then(|(_, page)| page).ok_or(MapError::Expired(Expiry::NotHeld))
             }
         }
     }

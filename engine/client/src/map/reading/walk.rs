@@ -35,6 +35,8 @@ pub(super) struct RangeWalk {
     /// In a transaction: the keys beyond the last item.
     rest: Span,
     read: ReadSpan,
+    /// Its number among the scans of a transaction.
+    number: u64,
 }
 
 /// The span that a transaction is reading, and the place where its draft notes how far that has come.
@@ -70,6 +72,7 @@ impl RangeWalk {
     pub(super) fn new(reader: Reader, span: Span) -> RangeWalk {
         let rest = if reader.draft.is_some() { span.clone() } else { NO_KEYS };
         RangeWalk {
+            number: reader.draft.as_deref().map_or(0, |draft| lock(draft).begin_scan()),
             reader,
             course: Course { descending: false, has_values: true },
             has_revisions: false,
@@ -130,6 +133,9 @@ impl RangeWalk {
             let stored = stored.filter(|row| row.key == key).inspect(|_| *place = next_place);
             pass(&mut self.rest, &key, descending);
             self.read.note(&mut draft, Some(&self.rest), descending, stored.is_some().into());
+            if stored.is_none() && draft.is_newer(&key, self.number) {
+                continue;
+            }
             let write = draft.write_of(&key)?;
             drop(draft);
             let written = match write {

@@ -1,7 +1,8 @@
 //! How a transaction gets through among others that want the same keys.
 //!
 //! After its first conflict it queues behind those of its process that have lost on the same key, so a hot key costs few entries.
-//! After its second it has a reservation in the map, which holds against all processes.
+//! After its second it has a reservation in the map, which holds against the transactions of all processes, and a
+//! [brake](super::brake) for the plain writes of its own.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -12,10 +13,11 @@ use futures_util::future::{OptionFuture, select};
 use machine::call::completion::{Completer, Completion, completion};
 use serde::Deserialize;
 
+use super::brake::Brake;
 use crate::group::Handle;
 use crate::link::lock;
 use crate::map::command::{Clause, Commit, Priority, Refusal};
-use crate::map::machine::RESERVED_MAX;
+use crate::map::machine::{RESERVED_MAX, spans_of};
 use crate::map::{MapError, MapMachine};
 
 /// A transaction is given up when it has run this often and this long, or with a clock that stands still much more often.
@@ -81,6 +83,7 @@ pub(super) struct Contender {
     lost_on: Option<Vec<u8>>,
     place: Option<Place>,
     is_reserved: bool,
+    brake: Option<Brake>,
     attempts: u32,
     /// When it first lost, and when its last attempt began.
     began: [Duration; 2],
@@ -95,6 +98,7 @@ impl Contender {
             lost_on: None,
             place: None,
             is_reserved: false,
+            brake: None,
             attempts: 1,
             began: Default::default(),
         }
@@ -133,8 +137,9 @@ impl Contender {
                     return Ok(());
                 }
                 Reply::Held(false) => return Err(MapError::LeaseLost),
-                Reply::Refused(Refusal::NoCounter(key)) => return Err(MapError::NoCounter(key.into_vec())),
+                Reply::Refused(Refusal::NoSum(key, cause)) => return Err(MapError::of_sum(&key, cause)),
                 Reply::Refused(Refusal::Conflict(key)) => {
+                    self.review_brake(&commit, &key, reserved);
                     self.lost_on = self.place.is_none().then(|| key.into_vec());
                     return Err(MapError::Conflict);
                 }
@@ -148,12 +153,30 @@ impl Contender {
         }
     }
 
+    /// Brakes plain writes after a loss, for as long as the keys are `reserved`.
+    fn review_brake(&mut self, commit: &Commit, lost_on: &[u8], reserved: Duration) {
+        let (group, tasks) = (self.group.group(), self.group.group().tasks());
+        match commit.clauses.last() {
+            // A clock that stands still would never end the wait of a writer.
+            Some(Clause::Reads(reads, Priority::Reserving(..))) if tasks.is_real() => {
+                if !self.brake.as_ref().is_some_and(|brake| brake.has_run_out(tasks.now())) {
+                    self.brake.get_or_insert_with(|| Brake::new(group)).extend(
+                        spans_of(reads),
+                        lost_on,
+                        tasks.now() + reserved,
+                    );
+                }
+            }
+            _ => self.brake = None,
+        }
+    }
+
     /// Waits until the next attempt may begin, or returns the error of the last.
     pub(super) async fn await_turn(&mut self, error: MapError) -> Result<(), MapError> {
         let tasks = self.group.group().tasks();
         let is_late = self.attempts >= ATTEMPTS_MIN && tasks.now() >= self.began[0] + REPEATED_FOR
             || self.attempts >= ATTEMPTS_MAX;
-        if is_late || !matches!(error, MapError::Conflict | MapError::Expired) {
+        if is_late || !matches!(error, MapError::Conflict | MapError::Expired(_)) {
             return Err(error);
         }
         if self.attempts == 1 {

@@ -1,6 +1,8 @@
 //! Transactions as a program sees them.
 
+mod brake;
 mod contention;
+mod nesting;
 
 use std::ops::{Deref, RangeBounds};
 use std::sync::{Arc, MutexGuard};
@@ -9,13 +11,15 @@ use machine::{Key, KeyPrefix, KeyRange, Prefix, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(super) use self::brake::delay_of;
 use self::contention::Contender;
 pub(super) use self::contention::Queues;
+pub(super) use self::nesting::check_outside;
 use super::command::{Addend, Commit};
 use super::keys::span_of;
 use super::reading::draft::{Draft, Write};
 use super::reading::source::{Age, Source};
-use super::{Answer, Lock, Map, MapError, ReadTable, Reader};
+use super::{Answer, Expiry, Lock, Map, MapError, ReadTable, Reader};
 use crate::link::lock;
 
 /// [Reads](Reader) of one snapshot, and writes that take effect together or not at all. It is strictly serializable, and takes
@@ -32,7 +36,8 @@ impl Map {
     /// Runs `work` in a transaction, and commits that unless it returns an error. After a conflict, or if its snapshot has
     /// expired, a clone of `work` runs again. So it should have no other effect, and returns what it finds.
     ///
-    /// Transactions that want the same keys take turns, the oldest first.
+    /// Transactions that want the same keys take turns, the oldest first. Inside `work`, a write on the map itself fails with
+    /// [`MapError::InTransaction`].
     ///
     /// # Errors
     /// That of `work` or of the commit. [`MapError::Conflict`] only after 30 s in which other writes kept changing what it reads.
@@ -51,12 +56,16 @@ impl Map {
         &self,
         work: impl AsyncFnOnce(&Transaction) -> Result<T, E> + Clone,
     ) -> Result<T, E> {
+        let group = self.ranges[0].1.group();
+        check_outside(group)?;
         let mut tx = self.begin().await?;
         loop {
+            let (run, of_run) = (work.clone(), &tx);
+            let start = async move { run(of_run).await };
             // The error is not kept across a wait, so that it need not be `Send`.
-            let result = match work.clone()(&tx).await {
+            let result = match nesting::run(group.identity(), start).await {
                 Ok(result) => Some(result),
-                Err(_) if tx.draft().failure == Some(MapError::Expired) => None,
+                Err(_) if matches!(tx.draft().failure, Some(MapError::Expired(_))) => None,
                 Err(error) => return Err(error),
             };
             match tx.commit_or_restart().await? {
@@ -145,7 +154,7 @@ impl Transaction {
     /// Its command. It lets go of its snapshot before that is sent.
     fn end(self) -> (Contender, Result<Option<Commit>, MapError>) {
         let mut ended = Draft::default();
-        ended.fail(MapError::Expired);
+        ended.fail(MapError::Expired(Expiry::Ended));
         let commit = std::mem::replace(&mut *self.draft(), ended).into_commit(&self.source.cursor);
         (self.contender, commit)
     }
