@@ -1004,3 +1004,8 @@ fn a_connection_has_one_bundle_under_way() {
 fn a_round_takes_no_read_without_proof() {
     on_many_seeds(bundle_scripts::a_round_takes_no_read_without_proof);
 }
+
+#[test]
+fn a_split_loses_no_write_of_a_bundle() {
+    on_many_seeds(bundle_scripts::a_split_loses_no_write_of_a_bundle);
+}

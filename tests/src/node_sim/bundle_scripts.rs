@@ -3,6 +3,8 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
+use super::moving_scripts;
+use super::profile::Profile;
 use super::script::Script;
 use crate::core_sim::trace::Trace;
 
@@ -10,9 +12,14 @@ const MS: u64 = 1000;
 
 /// Three machines of three shards, the first of which leads.
 fn begin(random: &mut Rng, trace: Trace) -> Script {
+    begin_with(random, trace, |_| {})
+}
+
+fn begin_with(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.has_bundles, profile.shards) = (true, 3);
         (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 200, 0);
+        change(profile);
     });
     script.pass(2000 * MS + random.u64(..100 * MS));
     script.lead(0);
@@ -129,5 +136,25 @@ pub fn a_round_takes_no_read_without_proof(mut random: Rng, trace: Trace) {
     script
         .claim(has_committed && !script.has_reply(), "the entry has not committed, or the read is answered");
     script.heal();
+    script.end();
+}
+
+/// The bundles of a follower arrive late, within the first split. None changes its key between the last copy and the hand-over.
+pub fn a_split_loses_no_write_of_a_bundle(mut random: Rng, trace: Trace) {
+    let (mut script, count) = (begin_with(&mut random, trace, |profile| profile.regroups = true), 300);
+    script.world.weather.slow(|from, _| if from == 1 { 700 * MS } else { 2 * MS });
+    for step in 0..count {
+        if step == 250 {
+            script.send_aside(0, "RINGRAFT GROUP SPLIT 8192");
+        }
+        script.send_aside(1, "INCR {d}count");
+
+        script.pass(3 * MS);
+    }
+    script.pass(1000 * MS);
+    script.heal();
+    moving_scripts::await_rest(&mut script);
+    script.pass(3000 * MS);
+    claim_reply(&mut script, 0, "INCRBY {d}count 0", &Value::Integer(count));
     script.end();
 }

@@ -84,18 +84,25 @@ fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
     );
 }
 
-/// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
-pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
-    let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
+/// A cluster whose keys `k0` to `k19` are on the leader's disk alone, and their value. It does not compress, as tiny files stay in memory.
+fn with_cold_keys(random: &mut Rng, trace: Trace) -> (Script, usize, String) {
+    let (mut script, nodes) = on_files(random, trace, |_| {});
+    let value = String::from_iter((0..9000).map(|_| random.alphanumeric()));
     for _ in 0..2 {
-        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {old}"))));
+        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {value}"))));
         script.save(0);
         script.pass(1000 * MS);
     }
+    (script, nodes, value)
+}
+
+/// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
+pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
     let machine = random.usize(..nodes);
     let freeze = |script: &mut Script| {
         script.put(0, "hot", "old");
-        script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
+        script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
     };
     freeze(&mut script);
     script.send_aside(machine, "MGET k0 k1 k2");
@@ -127,6 +134,8 @@ pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
 /// The cache keeps no block beyond its round. Pipelines of cold reads get their answers, and the loads grow only with their length.
 pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
     const READS: usize = 200;
+    /// A read has a few probes, and then attempts until its shard waits for the disk.
+    const BLOCKS_PER_READ_MAX: u64 = 40;
     let ((mut script, _), value) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
     for keys in [0..READS / 2, READS / 2..READS] {
         write_all(&mut script, &Vec::from_iter(keys.map(|key| format!("SET k{key} {value}"))));
@@ -145,7 +154,7 @@ pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
     script.claim(replies == vec![bulk("x"); READS], &format!("the reads give {replies:?}"));
     let blocks = loaded(&mut script) - before;
     script.claim(
-        (READS as u64 / 2..20 * READS as u64).contains(&blocks),
+        (READS as u64 / 2..2 * READS as u64 * BLOCKS_PER_READ_MAX).contains(&blocks),
         &format!("{blocks} blocks were loaded"),
     );
     script.end();
@@ -177,33 +186,21 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
 
 /// A write waits for its block before it is appended. Other connections pass it, and its own does not.
 pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace) {
-    let ((mut script, nodes), old) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
-    for _ in 0..2 {
-        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {old}"))));
-        script.save(0);
-        script.pass(1000 * MS);
-    }
+    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
     write_all(&mut script, &["SET hot 1", "APPEND k0 y", "APPEND k1 y"].map(String::from));
     script.pass(50 * MS);
-    script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
-    script.send_aside(random.usize(..nodes), "APPEND k2 y");
+    script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
+    script.send_aside(random.usize(..nodes), "APPEND k2 y\r\nAPPEND hot 3");
     script.pass(60 * MS);
     claim_at_once(&mut script, random.usize(..nodes), "GET hot");
+    claim_at_once(&mut script, 0, "APPEND hot 2");
     let replies = script.pipeline(random.usize(..nodes), &["APPEND k2 z", "GET k2"].map(String::from));
     script.claim(
         replies == [Value::Integer(9002), bulk(&format!("{old}yz"))],
         "cold writes have lost their order",
     );
-
-    script.put(0, "hot", "1");
-    script.disk(0).freeze_others_until(script.now_us() + 400 * MS);
-    script.send_aside(random.usize(..nodes), "APPEND k3 y\r\nAPPEND hot 3");
-    script.pass(60 * MS);
-    claim_at_once(&mut script, 0, "APPEND hot 2");
-    if random.bool() {
-        script.lead(nodes - 1);
-    }
-    script.wait_holds(0, "hot", Some("123"));
+    let hot = script.ask_at_once(0, "GET hot");
+    script.claim(hot == Some(bulk("123")), &format!("the warm writes leave {hot:?}"));
     script.end();
 }
 

@@ -7,7 +7,7 @@
 //! `cli/backup/leaders.rs` has tests for it.
 
 use super::library::{locks, map_transactions, updates};
-use super::run::{BUNDLED_FROM, MOVING_FROM, SPANNING_FROM, TYPED_FROM};
+use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts,
     full_disks, grey_scripts, group_state_scripts, limit_scripts, long_work, message_scripts, moving_scripts,
@@ -342,6 +342,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("round.overlooks_awaited", bundle_scripts::a_round_tells_waiters_and_watchers),
     ("round.passes_watch", bundle_scripts::a_round_tells_waiters_and_watchers),
     ("bundle.second_in_flight", bundle_scripts::a_connection_has_one_bundle_under_way),
+    ("bundle.passes_locks", bundle_scripts::a_split_loses_no_write_of_a_bundle),
     ("round.takes_unproven", bundle_scripts::a_round_takes_no_read_without_proof),
     ("save.replaced_machine_serves", scripts::install_before_a_save_is_recorded),
     ("level.raised_unprepared", scripts::a_level_is_raised_while_a_node_sleeps),
@@ -541,7 +542,6 @@ pub type Play = fn(fastrand::Rng, Trace);
 
 /// The bugs that only one kind of life meets, with the first seed of that kind.
 pub const MET_BY: &[(&str, u64)] = &[
-    ("bundle.passes_locks", BUNDLED_FROM),
     ("types.old_score_stays", TYPED_FROM),
     ("order.is_loose", SPANNING_FROM),
     ("locks.parked_is_overtaken", SPANNING_FROM),

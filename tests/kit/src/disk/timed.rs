@@ -71,6 +71,7 @@ pub(super) struct Time {
     logs_frozen_until_us: u64,
     /// The same for all files but those of logs.
     others_frozen_until_us: u64,
+    reads_frozen_until_us: u64,
     /// Times as slow as it should be.
     slowness: u64,
     armed: Option<Silent>,
@@ -100,6 +101,7 @@ impl SimDisk {
             frozen_until_us: 0,
             logs_frozen_until_us: 0,
             others_frozen_until_us: 0,
+            reads_frozen_until_us: 0,
             slowness: 1,
             armed: None,
             armed_front: None,
@@ -139,6 +141,11 @@ impl SimDisk {
     /// The same for all files but those of logs.
     pub fn freeze_others_until(&self, until_us: u64) {
         self.with_time(|time| time.others_frozen_until_us = until_us);
+    }
+
+    /// No read ends before this time.
+    pub fn freeze_reads_until(&self, until_us: u64) {
+        self.with_time(|time| time.reads_frozen_until_us = until_us);
     }
 
     /// Multiplies the time of every operation.
@@ -232,7 +239,7 @@ impl Machine {
     fn start_wait(&mut self, cost: Cost) -> Option<(HeldId, u64, bool)> {
         let (id, boot) = (self.next_id(), self.boot);
         let time = self.time.as_mut()?;
-        let due = time.due(cost);
+        let due = time.due(cost).max(if matches!(cost, Cost::Read) { time.reads_frozen_until_us } else { 0 });
         let fails = matches!(cost, Cost::Read) && time.fails(time.rates.read_eio);
         time.waits.insert(id, (due, None));
         Some((id, boot, fails))

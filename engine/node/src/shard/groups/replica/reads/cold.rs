@@ -57,8 +57,10 @@ impl ReadQueue {
         cold.has_several_keys |= is_long || place > 0;
         read.misses += u8::from(place == 0);
         read.confirmation = if is_proven { Confirmation::Witness } else { read.confirmation };
-        self.unprobed
-            .extend((cold.round.is_none() && (1..=PROBED_MAX).contains(&place)).then(|| query.clone()));
+        if cold.round.is_none() && (1..=PROBED_MAX).contains(&place) && read.probes < PROBES_MAX {
+            read.probes += 1;
+            self.unprobed.push(query.clone());
+        }
         cold.reads.insert(place, (read, query));
         true
     }
