@@ -36,7 +36,8 @@ fn set(key: &[u8]) -> Vec<u8> {
 
 fn apply(machine: &mut dyn App, command: &[u8], reply: &mut Vec<u8>) {
     reply.clear();
-    let mut pass = Pass { in_task: false, level: Level::NEWEST, blocks: None, writer: None };
+    let mut pass =
+        Pass { in_task: Bundle::logged(command).is_some(), level: Level::NEWEST, blocks: None, writer: None };
     black_box(machine.apply(EntryId::new(Term(1), Index(1)), command, &mut pass, reply));
 }
 

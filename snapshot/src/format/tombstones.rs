@@ -78,6 +78,13 @@ impl RangeTombstones {
         (tombstone.index > layer && tombstone.reaches(key)).then_some((start, tombstone.end.as_deref()))
     }
 
+    /// Whether one of them may hide a key of a range.
+    #[inline]
+    pub(crate) fn touch(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+        let start = if let Bound::Included(key) | Bound::Excluded(key) = from { key } else { &[] };
+        !self.by_start.is_empty() && self.last_before(to).is_some_and(|(_, last)| last.reaches(start))
+    }
+
     /// The parts of `span` that are deleted already, each with its entry.
     pub(crate) fn within<'a>(&'a self, (start, end): Span<'a>) -> impl Iterator<Item = (Span<'a>, Index)> {
         let before =

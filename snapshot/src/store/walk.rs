@@ -11,6 +11,7 @@ use super::sealed::Sealed;
 use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
 use crate::cache::pager::Bytes;
+use crate::file::hash::compare;
 use crate::file::key_blocks::Brief;
 use crate::file::reader::{Detail, Reader};
 use crate::file::reader::{FileItems, FileItemsBack};
@@ -155,14 +156,15 @@ struct Layer<'a> {
 struct Course<'a> {
     last: Bound<Vec<u8>>,
     way: Way,
-    /// Of the store, and of a command under way.
+    /// Of the store, and of a command under way, if any of them lies in the range.
     tombstones: [Option<&'a RangeTombstones>; 2],
 }
 
 impl<'a> Course<'a> {
     #[inline]
     fn is_before(&self, key: &[u8], other: &[u8]) -> bool {
-        if self.way == Way::Down { key > other } else { key < other }
+        let order = compare(key, other);
+        if self.way == Way::Down { order.is_gt() } else { order.is_lt() }
     }
 
     #[inline]
@@ -203,7 +205,7 @@ impl<'a> Course<'a> {
 
     #[inline]
     fn hiding(&self, key: &[u8], layer: &Layer<'a>) -> Option<Span<'a>> {
-        let mut lists = self.tombstones.iter().flatten().filter(|all| all.bytes() > 0);
+        let mut lists = self.tombstones.iter().flatten();
         lists.find_map(|all| all.hiding(key, layer.cursor.file().map_or(layer.index, OpenFile::index)))
     }
 
@@ -250,6 +252,7 @@ impl<'a> Items<'a> {
         lookups: Option<&'a Lookups>,
     ) -> Items<'a> {
         let (first, last) = if way == Way::Down { (to, from) } else { (from, to) };
+        let tombstones = tombstones.map(|all| all.filter(|all| all.touch(from, to)));
         let course = Course { last: last.map(<[u8]>::to_vec), way, tombstones };
         let (mut layers, mut misses) = (Vec::new(), Vec::new());
         for (mut source, index) in sources {
@@ -290,7 +293,9 @@ impl<'a> Items<'a> {
         self.was_brief = self.course.way == Way::Up(Detail::Briefs)
             && self.layers[newest].cursor.file().is_some_and(|open| open.file.has_key_blocks());
         for (older, layer) in self.layers[newest..].iter_mut().enumerate() {
-            if let Some((_, value)) = layer.next.filter(|(other, _)| older == 0 || *other == key) {
+            if let Some((_, value)) =
+                layer.next.filter(|(other, _)| older == 0 || compare(other, key).is_eq())
+            {
                 self.passed_bytes += key.len() + value.len();
                 if let Err(miss) = self.course.advance(layer) {
                     self.misses.push(miss);
