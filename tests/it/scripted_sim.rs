@@ -966,6 +966,11 @@ fn reads_do_not_starve_without_a_cache() {
 }
 
 #[test]
+fn a_scan_finds_the_keys_of_all_partitions() {
+    on_many_seeds(compaction_scripts::a_scan_finds_the_keys_of_all_partitions);
+}
+
+#[test]
 fn the_first_time_comes_with_the_members() {
     on_many_seeds(clock_scripts::the_first_time_comes_with_the_members);
 }

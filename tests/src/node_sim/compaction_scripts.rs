@@ -134,8 +134,8 @@ pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
 /// The cache keeps no block beyond its round. Pipelines of cold reads get their answers, and the loads grow only with their length.
 pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
     const READS: usize = 200;
-    /// A read has a few probes, and then attempts until its shard waits for the disk.
-    const BLOCKS_PER_READ_MAX: u64 = 40;
+    /// A read has at most 6 probes and 28 attempts, in each of two files.
+    const BLOCKS_PER_READ_MAX: u64 = 2 * (6 + 28);
     let ((mut script, _), value) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
     for keys in [0..READS / 2, READS / 2..READS] {
         write_all(&mut script, &Vec::from_iter(keys.map(|key| format!("SET k{key} {value}"))));
@@ -257,10 +257,25 @@ pub fn short_reads_pass_a_long_one(mut random: Rng, trace: Trace) {
     script.send_aside(0, "SET hot 2");
     script.pass(500 * MS);
     let machine = random.usize(..nodes);
+    claim_at_once(&mut script, machine, "GET hot");
     let replies = ["GET hot", "GET brief", "GET hot"].map(|line| script.ask_at_once(machine, line));
     script.claim(
         replies == [bulk("1"), Value::Null, bulk("2")].map(Some),
         &format!("the reads give {replies:?}"),
     );
+    script.end();
+}
+
+/// A SCAN goes on from its cursor through all partitions of a memtable.
+pub fn a_scan_finds_the_keys_of_all_partitions(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |_| {});
+    write_all(&mut script, &Vec::from_iter((0..KEYS).map(|key| format!("SET k{key} 1"))));
+    let (mut cursor, mut found) = (Some("0".to_owned()), 0);
+    while let Some(from) = cursor {
+        let reply = script.ask_at_once(0, &format!("SCAN {from} MATCH k* COUNT 50"));
+        let Some([next, Value::Array(keys)]) = reply.as_ref().and_then(Value::items) else { break };
+        (cursor, found) = (next.text().filter(|next| next != "0"), found + keys.len());
+    }
+    script.claim(found == KEYS, &format!("SCAN finds {found} keys"));
     script.end();
 }

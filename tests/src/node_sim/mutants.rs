@@ -382,7 +382,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("compaction.drops_covering_file", compaction_scripts::compactions_outlast_power_cuts),
     ("compaction.moves_overlapped_file", compaction_scripts::compactions_outlast_power_cuts),
     ("compaction.not_recorded", compaction_scripts::compactions_outlast_power_cuts),
-    ("store.walk_ends_with_stretch", compaction_scripts::compactions_outlast_power_cuts),
+    ("store.walk_ends_with_stretch", compaction_scripts::a_scan_finds_the_keys_of_all_partitions),
     ("write.loads_after_commit", compaction_scripts::writes_load_their_blocks_before_they_commit),
     ("clock.first_time_is_late", clock_scripts::the_first_time_comes_with_the_members),
     ("write.cold_holds_all", compaction_scripts::writes_load_their_blocks_before_they_commit),
