@@ -146,10 +146,11 @@ impl Contender {
                 Reply::Refused(Refusal::Reserved) => {}
             }
             let pause = (waited / 4).max(tasks.now() - sent_at).max(Duration::from_millis(1));
-            waited += pause;
             if tasks.is_real() {
                 tasks.until(tasks.now() + pause).await;
             }
+            // A clock that stands still must not make it wait for ever.
+            waited += Some(tasks.now() - sent_at).filter(|passed| !passed.is_zero()).unwrap_or(pause);
         }
     }
 
