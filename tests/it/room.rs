@@ -51,7 +51,12 @@ fn wait(cluster: &Cluster, what: &str, is_so: impl FnMut() -> bool) {
 }
 
 /// Sends `name key rest` for each of `keys` in one pipeline, and returns the first error.
-fn refusal(client: &mut Client, name: &str, keys: Range<usize>, rest: &[&[u8]]) -> Option<String> {
+fn refusal(
+    client: &mut Client,
+    name: &str,
+    keys: impl Iterator<Item = usize>,
+    rest: &[&[u8]],
+) -> Option<String> {
     let keys: Vec<String> = keys.map(|key| format!("key{key}")).collect();
     let commands: Vec<_> =
         keys.iter().map(|key| [&[name.as_bytes(), key.as_bytes()][..], rest].concat()).collect();
@@ -59,11 +64,11 @@ fn refusal(client: &mut Client, name: &str, keys: Range<usize>, rest: &[&[u8]]) 
 }
 
 /// The same until all are done. Only a change of leaders may be in the way.
-fn on_keys(cluster: &Cluster, name: &str, keys: Range<usize>, rest: &[&[u8]]) {
+fn on_keys(cluster: &Cluster, name: &str, keys: impl IntoIterator<Item = usize>, rest: &[&[u8]]) {
     let mut client = cluster.client(1).unwrap();
-    for from in keys.clone().step_by(STEP) {
+    for some in Vec::from_iter(keys).chunks(STEP) {
         wait(cluster, name, || {
-            let refusal = refusal(&mut client, name, from..keys.end.min(from + STEP), rest);
+            let refusal = refusal(&mut client, name, some.iter().copied(), rest);
             assert!(name == "SET" || refusal.as_deref() != Some("NOSPACE"), "{name}\n{}", cluster.log(1));
             refusal.is_none()
         });
@@ -136,7 +141,10 @@ fn full_disks_are_emptied(nodes: u16, shards: u16) {
     assert_eq!(script, Value::Integer(1));
     on_keys(cluster, "DEL", 0..end / 8, &[]);
     on_keys(cluster, "UNLINK", end / 8..end / 4, &[]);
-    on_keys(cluster, "PEXPIRE", end / 4..end / 2, &[b"1"]);
+    // Across groups PEXPIRE logs its key's value, and all of those exceed the reserve. In this order three pipelines span groups.
+    let mut expiring = Vec::from_iter(end / 4..end / 2);
+    expiring.sort_by_key(|key| ringraft::kv::key_slot(format!("key{key}").as_bytes()));
+    on_keys(cluster, "PEXPIRE", expiring, &[b"1"]);
     set(cluster, end..end + end / 4);
     assert_eq!(last_reply(cluster, &[&format!("STRLEN key{}", end - 1)]), Value::Integer(10_000));
 
