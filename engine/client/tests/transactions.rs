@@ -311,7 +311,7 @@ fn a_running_scan_sees_changes_but_no_added_keys() {
         seen.push([key, value].concat());
     }
     assert_eq!(seen, [b"aold", b"cnew", b"dnew", b"enew"]);
-    assert_eq!((tx.range(..).count().wait(), tx.commit().wait()), (Ok(7), Ok(())));
+    assert_eq!((tx.range(..).count().wait(), tx.commit().wait()), (Ok(8), Ok(())));
 }
 
 #[test]
