@@ -222,29 +222,35 @@ pub fn transactions_are_serializable(mut random: Rng, trace: Trace) {
     programs.end();
 }
 
-/// A slow transaction commits in its third run, while the programs of other machines keep changing what it reads.
+/// A slow transaction among quick ones commits in its third run. Only those that began before its first loss can cost it one more each.
 pub fn a_slow_transaction_gets_its_turn(mut random: Rng, trace: Trace) {
     let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let [runs, older] = [(); 2].map(|()| Arc::new(AtomicU64::new(0)));
     for caller in [1, 2].map(|machine| callers(&mut programs, machine, &observed)).concat() {
-        let mut random = random.fork();
+        let (mut random, runs, older) = (random.fork(), Arc::clone(&runs), Arc::clone(&older));
         caller.tasks.clone().spawn(async move {
             while !caller.observed().is_over {
+                let own = u64::from(runs.load(Relaxed) <= 1);
+                older.fetch_add(own, Relaxed);
                 let _tried_again = caller.transfer(&mut random).await;
+                older.fetch_sub(if runs.load(Relaxed) < 3 { own } else { 0 }, Relaxed);
             }
         });
     }
     let [slow, _] = callers(&mut programs, 0, &observed);
     let runs = programs.finish(0, async move {
-        let runs = AtomicU64::new(1);
         let work = async |tx: &ringraft::Transaction| {
+            let run = runs.fetch_add(1, Relaxed) + 1;
             tx.put("count", tx.table(ACCOUNTS).range(..).count().await?.to_le_bytes());
             slow.pause(500).await;
-            Ok(runs.fetch_add(1, Relaxed))
+            Ok(run)
         };
         let runs = slow.map.transact(work).await;
         slow.observed().is_over = true;
         runs
     });
-    require!(runs == Ok(3), CHECK, "the slow transaction has ended with {runs:?}");
+    let older = older.load(Relaxed);
+    let is_in_turn = runs.as_ref().is_ok_and(|runs| (3..=3 + older).contains(runs));
+    require!(is_in_turn, CHECK, "the slow transaction has ended with {runs:?}, behind {older} older ones");
     programs.end();
 }
