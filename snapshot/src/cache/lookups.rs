@@ -172,7 +172,7 @@ impl Lookups {
         self.0.is_looking_ahead.set(false);
     }
 
-    /// Whether `look` misses no block. It wants none, and its lookups are not counted.
+    /// Whether `look` misses no block. Its lookups are not counted, and it requests no block, since the round counts as full meanwhile.
     pub fn is_resident<R>(&self, look: impl FnOnce() -> Option<R>) -> bool {
         let (counts, wanted_bytes) = (self.0.counts.get(), self.0.wanted_bytes.replace(ROUND_BYTES_MAX));
         self.look_ahead(1, look);

@@ -79,7 +79,7 @@ pub enum MapError {
 #[non_exhaustive]
 pub enum Expiry {
     /// It was the oldest when its node's snapshots exceeded their bounds.
-    #[error("it was the oldest when the open snapshots kept too much")]
+    #[error("it was the oldest when the open snapshots exceeded their limit of memory, disk or number")]
     Revoked,
     /// The replica in this process has stopped, or is about to for a damaged file.
     #[error("its replica has stopped")]

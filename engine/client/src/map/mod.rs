@@ -133,7 +133,7 @@ impl Map {
     }
 
     /// Gives a key a value. If that keeps a [transaction](Map::transact) of this program from committing, the answer waits for the
-    /// transaction, for at most 10 s. So do those of all writes of the map.
+    /// transaction, for at most 10 s. The same holds for deletions, batches and loads.
     pub fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Answer<()> {
         self.change(Batch::new().put(key, value))
     }

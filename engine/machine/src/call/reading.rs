@@ -18,7 +18,7 @@ pub const PAGE_KEYS: usize = 2048;
 pub enum Unread {
     /// It needs the disk, and may not wait.
     NotYet,
-    /// The snapshot has kept too much.
+    /// The node has revoked the snapshot, to keep its snapshots within their bounds.
     Revoked,
     /// Its replica has stopped, or its files are damaged.
     Gone,

@@ -13,6 +13,9 @@ use super::source::NotYet;
 use super::tx::{Read, Tx};
 use crate::format::{Format, FormatError};
 
+/// An error shows this much of a key, so that its cause still fits into a [`FormatError`].
+const SHOWN_KEY_BYTES_MAX: usize = 48;
+
 /// The keys of one type under one name, in their order, with values of any type of serde's:
 /// `const TASKS: Table<(String, u64), Task> = Table::new("tasks");`
 ///
@@ -117,7 +120,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn decode_value_of(self, key: &[u8], value: &[u8]) -> Result<V, FormatError> {
         self.decode_value(value).map_err(|error| {
             let key = key.get(self.named(&()).len()..).unwrap_or_default();
-            let front = key[..key.len().min(48)].escape_ascii();
+            let front = key[..key.len().min(SHOWN_KEY_BYTES_MAX)].escape_ascii();
             FormatError::new(format_args!("the key \"{front}\" of table {:?}: {error}", self.name))
         })
     }

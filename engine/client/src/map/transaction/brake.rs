@@ -41,7 +41,7 @@ impl Brake {
         Brake(state)
     }
 
-    /// Has it hold writers up to a time. After a loss on a key beyond its first `spans` it holds all, as a reservation does.
+    /// Extends the brake to `until`. After a conflict outside its first `spans` it covers the whole map, as a reservation does.
     pub(super) fn extend(&self, spans: Vec<Span>, lost_on: &[u8], until: Duration) {
         let mut state = lock(&self.0);
         if state.spans.is_empty() {
@@ -52,7 +52,7 @@ impl Brake {
         state.until = until;
     }
 
-    /// Whether its time has run out. Its transaction may then have waited for a writer that it holds.
+    /// Whether the brake has expired. The transaction may then have waited for one of the delayed writers.
     pub(super) fn has_run_out(&self, now: Duration) -> bool {
         now >= lock(&self.0).until
     }

@@ -60,8 +60,8 @@ impl Map {
         check_outside(group)?;
         let mut tx = self.begin().await?;
         loop {
-            let (run, of_run) = (work.clone(), &tx);
-            let start = async move { run(of_run).await };
+            let (work, attempt) = (work.clone(), &tx);
+            let start = async move { work(attempt).await };
             // The error is not kept across a wait, so that it need not be `Send`.
             let result = match nesting::run(group.identity(), start).await {
                 Ok(result) => Some(result),

@@ -271,7 +271,7 @@ impl<D: Disk> Intake<'_, D> {
     }
 }
 
-/// Puts the held requests first that need not wait for what holds the others, and returns whether there are any.
+/// Moves independent reads or warm writes to the front of the held requests, and returns whether any have moved.
 fn overtake(replica: &mut Replica, router: &mut Router, turn: &Turn, peers: &Peers) -> bool {
     if replica.is_passable() {
         let unix_ms = replica.unix_ms(peers, turn.now);

@@ -78,18 +78,18 @@ pub(super) enum ColdWrites {
     None,
     /// This many at once, as they were probed. The others after a probe, until its log has this index.
     Expected { loaded: usize, until: Index },
-    /// Only the warm ones, since others wait for their blocks.
+    /// Only warm writes, while the cold writes wait for their blocks.
     Loading(Loading),
 }
 
 /// The plain writes that a leader holds while blocks are loaded for them.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Loading {
-    /// The first ones, which miss no block.
+    /// The number of warm writes at the front of the queue.
     pub(super) warm: usize,
-    /// Those after them that the round loads for.
+    /// The number of further writes whose blocks the round loads.
     pub(super) probed: usize,
-    /// Those after the warm ones that are known not to pass.
+    /// The number of writes that were examined and must keep their places.
     pub(super) kept: usize,
     /// The round, once it has begun.
     pub(super) round: Option<u64>,
