@@ -207,7 +207,10 @@ fn a_node_whose_log_is_deleted_under_it_puts_it_back_and_ends() {
     for (line, is_whole) in
         [("find . -name '*.log' -delete", true), ("rm -r shard-000/log", true), ("rm -r ./*", false)]
     {
+        // `rm` fails if the node puts a file back before the directory is gone.
+        cluster.pause(1);
         in_directory(&cluster, 1, line);
+        cluster.resume(1);
         drop(cluster.ask("SET k1 new"));
         let ended = cluster.wait_end(1, PATIENCE).expect("it ends");
         assert!(!ended.success() && cluster.log(1).contains("deleted"), "{}", cluster.log(1));
