@@ -11,6 +11,8 @@ use super::Log;
 
 /// The bytes that are copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
+/// The most times that it looks for missing files.
+const PASSES_MAX: usize = 4;
 
 impl<D: Disk> Log<D> {
     /// The directory of the segment files.
@@ -29,12 +31,26 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// What the disk says.
     pub async fn put_back_deleted(&self, disk: &D) -> io::Result<usize> {
+        let mut count = 0;
+        // The other program may still be deleting, and may take a copy too.
+        for _ in 1..PASSES_MAX {
+            let before = count;
+            match self.copy_missing(disk, &mut count).await {
+                Ok(()) if count == before => return Ok(count),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        self.copy_missing(disk, &mut count).await.map(|()| count)
+    }
+
+    async fn copy_missing(&self, disk: &D, count: &mut usize) -> io::Result<()> {
         if disk.list(&self.dir).await.is_err() {
             for dir in Vec::from_iter(self.dir.ancestors()).into_iter().rev() {
                 let _fails_again_below = disk.create_dir(dir).await;
             }
         }
-        let (names, mut count) = (disk.list(&self.dir).await?, 0);
+        let names = disk.list(&self.dir).await?;
         for slot in self.segments.live().map(|segment| &segment.slot) {
             if names.iter().any(|name| slot.path.ends_with(name)) {
                 continue;
@@ -50,8 +66,8 @@ impl<D: Disk> Log<D> {
             copy.sync().await?;
             disk.rename(&temporary, &slot.path).await?;
             disk.sync_dir(&self.dir).await?;
-            count += 1;
+            *count += 1;
         }
-        Ok(count)
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@
 mod copies;
 mod crashes;
 mod damage;
+mod deleted;
 mod every_io;
 mod filling;
 mod found;
