@@ -84,9 +84,10 @@ pub fn sizes_of(runs: &[Run]) -> Vec<u64> {
     runs.iter().map(|run| run.iter().map(|file| file.plain_bytes).sum()).collect()
 }
 
-/// How near a group of this many runs is to the point where its flushes wait, in thousandths.
+/// How much the writers of a group with this many runs are slowed, in thousandths. Each run takes a fifth of what is left, so that
+/// a slow machine also finds its rate well before its flushes wait.
 pub fn pressure_of(runs: usize) -> u64 {
-    (runs.saturating_sub(SLOWING_RUNS) * 1000 / (RUNS_MAX - SLOWING_RUNS)).min(1000) as u64
+    1000 - (SLOWING_RUNS..runs.min(RUNS_MAX)).fold(1000, |left, _| left * 4 / 5)
 }
 
 /// About how many bytes of an uncompressed file an item takes.

@@ -84,4 +84,15 @@ mod tests {
             assert_eq!((throttle.grant(Time(100), 1, 8), throttle.slowed_us()), (8, wait_us.min(100)));
         }
     }
+
+    #[test]
+    fn one_more_run_never_halves_the_rate() {
+        let rates = Vec::from_iter((0..40).map(|runs| {
+            let mut throttle = Throttle::default();
+            throttle.set_pressure(Time(0), snapshot::pressure_of(runs));
+            throttle.rate.unwrap_or(RATE_MAX)
+        }));
+        assert!(rates.windows(2).all(|pair| (pair[0] / 2..=pair[0]).contains(&pair[1])), "{rates:?}");
+        assert_eq!([20, 32].map(|runs| rates[runs] >> 20), [256, 1]);
+    }
 }
