@@ -476,6 +476,16 @@ fn a_slow_transaction_of_a_map_gets_its_turn() {
 }
 
 #[test]
+fn plain_writes_starve_no_transaction() {
+    on_many_seeds(map_transactions::plain_writes_starve_no_transaction);
+}
+
+#[test]
+fn an_expired_reservation_brakes_nobody() {
+    on_many_seeds(map_transactions::an_expired_reservation_brakes_nobody);
+}
+
+#[test]
 fn expired_fields_go_on_all_replicas() {
     on_many_seeds(deadline_scripts::expired_fields_go_on_all_replicas);
 }
@@ -958,6 +968,11 @@ fn reads_pass_slowed_writers() {
 #[test]
 fn writes_load_their_blocks_before_they_commit() {
     on_many_seeds(compaction_scripts::writes_load_their_blocks_before_they_commit);
+}
+
+#[test]
+fn warm_and_cold_writes_outlast_their_leader() {
+    on_many_seeds(compaction_scripts::warm_and_cold_writes_outlast_their_leader);
 }
 
 #[test]

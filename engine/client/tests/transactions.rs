@@ -283,15 +283,17 @@ fn a_closure_cannot_write_to_its_map_past_its_transaction() {
     let inside = wait(map.transact(async |tx| {
         tx.put("outer", "");
         other.put("key", "").await?;
-        Ok([
+        let answers = [
             Map::new(test.group()).put("key", "").await,
             map.load([("key", "")]).await.map(drop).map_err(MapError::from),
             map.transact(async |_| Ok(())).await,
             other.transact(async |_| map.delete("key").await).await,
-        ])
+        ];
+        assert_eq!(answers, [const { Err(MapError::InTransaction) }; 4]);
+        Ok(())
     }));
-    assert_eq!(inside, Ok([const { Err(MapError::InTransaction) }; 4]));
-    assert_eq!(map.page(.., 9).wait(), Ok(vec![("outer".into(), vec![])]));
+    assert_eq!((inside, map.page(.., 9).wait()), (Err(MapError::InTransaction), Ok(Vec::new())));
+    assert_eq!(other.get("key").wait(), Ok(Some(Vec::new())));
 
     // Another task on the thread of a waiting closure may write.
     let mut waiting = Box::pin(map.transact(async |_| std::future::pending::<Result<(), _>>().await));

@@ -86,7 +86,10 @@ fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
 
 /// A cluster whose keys `k0` to `k19` are on the leader's disk alone, and their value. It does not compress, as tiny files stay in memory.
 fn with_cold_keys(random: &mut Rng, trace: Trace) -> (Script, usize, String) {
-    let (mut script, nodes) = on_files(random, trace, |_| {});
+    // The log must begin no segment while reads hang, since it reads each header back.
+    let (mut script, nodes) = on_files(random, trace, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max) = (2 << 20, 64 << 20)
+    });
     let value = String::from_iter((0..9000).map(|_| random.alphanumeric()));
     for _ in 0..2 {
         write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {value}"))));
@@ -201,6 +204,32 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     );
     let hot = script.ask_at_once(0, "GET hot");
     script.claim(hot == Some(bulk("123")), &format!("the warm writes leave {hot:?}"));
+    script.end();
+}
+
+/// The leader changes while a follower's cold write waits and warm writes have arrived behind it. Each write takes effect once.
+pub fn warm_and_cold_writes_outlast_their_leader(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
+    let (follower, other) = (1 % nodes, 2 % nodes);
+    write_all(&mut script, &["MSET near 0 far 0", "APPEND k0 y", "APPEND k1 y"].map(String::from));
+    script.pass(50 * MS);
+    let thaw_us = script.now_us() + 400 * MS;
+    script.disk(0).freeze_reads_until(thaw_us);
+    for (machine, line) in [(follower, "APPEND k2 y"), (follower, "INCR near"), (other, "INCR far")] {
+        script.send_aside(machine, line);
+        script.pass(40 * MS);
+    }
+    let far = script.ask_at_once(0, "GET far");
+    script.claim(far == Some(bulk("1")) && script.now_us() < thaw_us, "no warm write has passed");
+    if nodes > 1 && random.bool() {
+        script.restart(0)
+    } else {
+        script.lead(other)
+    }
+    script.pass(3000 * MS);
+    for (key, value) in [("k2", &*format!("{old}y")), ("near", "1"), ("far", "1")] {
+        script.wait_holds(follower, key, Some(value));
+    }
     script.end();
 }
 

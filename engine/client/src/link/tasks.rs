@@ -39,9 +39,18 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 pub struct Tasks(Arc<Executor>);
 
 #[derive(Default)]
+enum Clock {
+    /// It stands still until a test sets it.
+    #[default]
+    Manual,
+    Simulated,
+    /// It counts from this moment.
+    Real(Instant),
+}
+
+#[derive(Default)]
 struct Executor {
-    /// The zero of a real clock.
-    began: Option<Instant>,
+    clock: Clock,
     agenda: Mutex<Agenda>,
     changed: Condvar,
 }
@@ -81,13 +90,19 @@ impl Tasks {
     /// Those of the whole process, on one thread that starts with the first use.
     pub fn of_process() -> Tasks {
         static TASKS: LazyLock<Tasks> = LazyLock::new(|| {
-            let tasks = Tasks(Arc::new(Executor { began: Some(Instant::now()), ..Executor::default() }));
+            let tasks =
+                Tasks(Arc::new(Executor { clock: Clock::Real(Instant::now()), ..Executor::default() }));
             let (own, thread) =
                 (tasks.clone(), std::thread::Builder::new().name("ringraft-tasks".to_owned()));
             thread.spawn(move || own.run_for_ever()).expect("the process can start a thread");
             tasks
         });
         TASKS.clone()
+    }
+
+    /// Those of a simulated process, whose simulator keeps calling [`Tasks::run`].
+    pub fn simulated() -> Tasks {
+        Tasks(Arc::new(Executor { clock: Clock::Simulated, ..Executor::default() }))
     }
 
     fn run_for_ever(&self) {
@@ -103,12 +118,17 @@ impl Tasks {
 
     /// The present time.
     pub fn now(&self) -> Duration {
-        self.0.began.map_or_else(|| lock(&self.0.agenda).now, |began| began.elapsed())
+        if let Clock::Real(began) = self.0.clock { began.elapsed() } else { lock(&self.0.agenda).now }
     }
 
-    /// Whether its time passes by itself, unlike in a test or a simulation.
+    /// Whether they have a thread and the machine's clock, unlike in a test or a simulation.
     pub(crate) fn is_real(&self) -> bool {
-        self.0.began.is_some()
+        matches!(self.0.clock, Clock::Real(_))
+    }
+
+    /// Whether their time passes while a caller waits.
+    pub(crate) fn has_running_clock(&self) -> bool {
+        !matches!(self.0.clock, Clock::Manual)
     }
 
     /// Runs all tasks that can go on at `now`. Returns the end of the next pause.

@@ -42,7 +42,7 @@ pub(super) enum Clause {
     Add(ByteBuf, Addend),
     /// The command is a transaction, which has read this.
     Reads(Box<Reads>, Priority),
-    /// Ends the reservation of this ticket.
+    /// Ends the reservation of this ticket, and those that have expired.
     Release(u64),
     /// The command uses up its id only if it changes the map.
     SparesId,

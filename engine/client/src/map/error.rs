@@ -51,7 +51,8 @@ pub enum MapError {
     /// The sum of an add is no `i64`. Nothing was changed.
     #[error("cannot add to the key \"{}\": the sum overflows an i64", front_of(.0))]
     Overflow(Vec<u8>),
-    /// A closure of [`Map::transact`](super::Map::transact) has written to its map, or called `transact` on it. That call has changed nothing.
+    /// A closure of [`Map::transact`](super::Map::transact) has written to its map, or called `transact` on it. Neither that call nor the
+    /// transaction has changed anything.
     #[error(
         "a closure of `transact` must write through its transaction, not through the map: it may run several times"
     )]

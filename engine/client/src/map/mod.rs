@@ -61,6 +61,7 @@ pub struct Map {
     /// Each with its first key, ascending; the first begins with the smallest of all.
     ranges: Vec<(Vec<u8>, Handle<MapMachine>)>,
     queues: transaction::Queues,
+    poller: transaction::Poller,
 }
 
 impl Map {
@@ -85,7 +86,7 @@ impl Map {
             ranges.into_iter().map(|(first, group)| (first, Handle::new(group))).collect();
         ranges.sort_by(|(one, _), (other, _)| one.cmp(other));
         ranges.first_mut().expect("a map has at least one range").0.clear();
-        Map { ranges, queues: Default::default() }
+        Map { ranges, queues: Default::default(), poller: Default::default() }
     }
 
     fn place(&self, key: &[u8]) -> Result<&Handle<MapMachine>, MapError> {
@@ -172,10 +173,10 @@ impl Map {
     fn send(&self, batch: &Batch) -> impl Future<Output = Result<(u64, bool), MapError>> + Send + use<> {
         let sent = self.check(batch).and_then(|group| {
             transaction::check_outside(group.group())?;
-            Ok((
-                transaction::delay_of(group.group(), &batch.commit),
-                group.write(batch.id.as_deref(), &batch.commit),
-            ))
+            let delay = transaction::delay_of(group.group(), &batch.commit);
+            let done = group.write(batch.id.as_deref(), &batch.commit);
+            self.poller.note_write(group);
+            Ok((delay, done))
         });
         let error = if batch.commit.needs_dating() { MapError::of_dated } else { MapError::from };
         async move {

@@ -98,20 +98,34 @@ fn a_hot_key_starves_no_caller_and_costs_few_entries() {
 #[test]
 fn plain_puts_starve_no_transaction_of_their_program() {
     let dir = tempfile::tempdir().unwrap();
-    let map = &Database::open(dir.path()).unwrap();
+    let map: &Map = &Database::open(dir.path()).unwrap();
+    transact_beside_puts(map, &[map; 4], 100);
+}
+
+#[test]
+fn plain_puts_starve_no_transaction_of_another_program() {
+    let cluster = three();
+    let remote = wait(cluster.client().connect()).unwrap().map().unwrap();
+    let [one, two] = [1, 2].map(|node| cluster.node(node).map().unwrap());
+    transact_beside_puts(&one, &[&two, &two, &remote, &remote], u32::MAX);
+}
+
+/// Commits five slow transactions that read a key, which a thread for each of `writers` keeps putting.
+fn transact_beside_puts(map: &Map, writers: &[&Map], runs_max: u32) {
     scope(|threads| {
         let running = Arc::new(());
-        for running in [(); 4].map(|()| Arc::downgrade(&running)) {
+        for writer in writers {
+            let running = Arc::downgrade(&running);
             threads.spawn(move || {
                 while running.strong_count() > 0 {
-                    map.put("hot", "plain").wait().unwrap();
+                    writer.put("hot", "plain").wait().unwrap();
                 }
             });
         }
         for _ in 0..5 {
             let runs = std::cell::Cell::new(0);
             let slow = async |tx: &ringraft::Transaction| {
-                assert!(runs.replace(runs.get() + 1) < 100, "it starves");
+                assert!(runs.replace(runs.get() + 1) < runs_max, "it starves");
                 tx.put("copy", tx.get("hot").await?.unwrap_or_default());
                 tx.add("commits", 1);
                 // Each of these waits for the puts that are under way.

@@ -254,3 +254,72 @@ pub fn a_slow_transaction_gets_its_turn(mut random: Rng, trace: Trace) {
     require!(is_in_turn, CHECK, "the slow transaction has ended with {runs:?}, behind {older} older ones");
     programs.end();
 }
+
+/// Starts a task on each of these maps that puts the key `hot` again and again. Returns the number of answers.
+fn put_all_the_time(callers: impl IntoIterator<Item = Caller>, pause_ms: u64) -> Arc<AtomicU64> {
+    let answers = Arc::new(AtomicU64::new(0));
+    for caller in callers {
+        let answers = Arc::clone(&answers);
+        caller.tasks.clone().spawn(async move {
+            while !caller.observed().is_over {
+                answers.fetch_add(caller.map.put("hot", "plain").await.is_ok().into(), Relaxed);
+                caller.pause(pause_ms).await;
+            }
+        });
+    }
+    answers
+}
+
+/// A transaction commits although all programs keep putting the key that it reads.
+pub fn plain_writes_starve_no_transaction(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let writers = [0, 1, 2].map(|machine| callers(&mut programs, machine, &observed)).concat();
+    let (caller, pause_ms) = (writers[0].clone(), [20, 300][random.usize(..2)]);
+    put_all_the_time(writers, pause_ms);
+    let ended = programs.finish(0, async move {
+        let work = async |tx: &ringraft::Transaction| {
+            tx.put("copy", tx.get("hot").await?.unwrap_or_default());
+            caller.pause(2 * pause_ms + 200).await;
+            Ok(())
+        };
+        let (began, ended) = (caller.tasks.now(), caller.map.transact(work).await);
+        caller.observed().is_over = true;
+        ended.map(|()| caller.tasks.now() - began)
+    });
+    let is_soon = ended.as_ref().is_ok_and(|took| took.as_secs() < 10);
+    require!(is_soon, CHECK, "the transaction has ended with {ended:?}");
+    programs.end();
+}
+
+/// A transaction hangs after its reservation, and the leader changes. The writers of another program go on.
+pub fn an_expired_reservation_brakes_nobody(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let ([hanging, caller], runs) = (callers(&mut programs, 0, &observed), Arc::new(AtomicU64::new(0)));
+    let (answers, own_runs) = (put_all_the_time(callers(&mut programs, 1, &observed), 20), Arc::clone(&runs));
+    hanging.tasks.clone().spawn(async move {
+        let work = async |tx: &ringraft::Transaction| {
+            tx.put("copy", tx.get("hot").await?.unwrap_or_default());
+            hanging.pause(if own_runs.fetch_add(1, Relaxed) < 2 { 500 } else { 3_600_000 }).await;
+            Ok(())
+        };
+        while hanging.map.transact(work).await.is_ok() {
+            own_runs.store(0, Relaxed);
+        }
+    });
+    let waiting = caller.clone();
+    programs.finish(0, async move {
+        while runs.load(Relaxed) < 3 {
+            waiting.pause(700).await;
+        }
+    });
+    programs.script.lead(random.usize(..NODES));
+    let answered = programs.finish(0, async move {
+        caller.pause(11_000).await;
+        let before = answers.load(Relaxed);
+        caller.pause(3000).await;
+        caller.observed().is_over = true;
+        answers.load(Relaxed) - before
+    });
+    require!(answered > 4, CHECK, "the writers have got {answered} answers in 3 s");
+    programs.end();
+}

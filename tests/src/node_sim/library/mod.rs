@@ -42,7 +42,7 @@ impl Programs {
     fn of(mut script: Script) -> Programs {
         script
             .wait("the newest level", |script| (0..NODES).all(|at| script.level(at) == Some(Level::NEWEST)));
-        let mut programs = Programs { script, tasks: Default::default() };
+        let mut programs = Programs { script, tasks: std::array::from_fn(|_| Tasks::simulated()) };
         programs.step();
         programs
     }
@@ -99,7 +99,7 @@ impl Programs {
     /// Kills a machine's program and starts one. Returns whether its node has started.
     fn starts(&mut self, machine: usize, program: Program) -> bool {
         self.script.kill(machine);
-        self.tasks[machine] = Tasks::default();
+        self.tasks[machine] = Tasks::simulated();
         let world = &mut self.script.world;
         let before = world.machines[machine].starts;
         world.machines[machine].program = Some(program);

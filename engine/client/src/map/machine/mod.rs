@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use self::changed::Place;
-pub(super) use self::reservations::{RESERVED_MAX, spans_of};
+pub(super) use self::reservations::{RESERVATIONS_MAX, RESERVED_MAX, Reservations, spans_of};
 use super::keys::{DATA, own};
 use crate::map::command::{Commit, Pair};
 
@@ -44,12 +44,14 @@ pub enum Question {
     LastEntry,
     /// The value of a key with its revision.
     Dated(#[serde(serialize_with = "only_named")] Key),
+    /// The reservations of transactions.
+    Reservations(#[serde(serialize_with = "only_named")] ()),
 }
 
 /// Refuses postcard, which is for clusters whose leaders may be of release 0.2.0.
-fn only_named<S: serde::Serializer>(key: &Key, format: S) -> Result<S::Ok, S::Error> {
+fn only_named<S: serde::Serializer>(value: &impl Serialize, format: S) -> Result<S::Ok, S::Error> {
     if format.is_human_readable() {
-        key.serialize(format)
+        value.serialize(format)
     } else {
         Err(serde::ser::Error::custom("revisions need feature level 3"))
     }
@@ -70,6 +72,8 @@ pub enum Found {
     TooOld(u64),
     /// To [`Question::Dated`].
     Dated(Option<Value>, u64),
+    /// To [`Question::Reservations`].
+    Reservations(Reservations),
 }
 
 /// Keys with their values, one behind the other in one piece of memory: the lengths of both, 4 bytes each, then both.
@@ -169,6 +173,7 @@ impl Machine for MapMachine {
             }
             Question::Changes(prefix, from) => changed::changes(&prefix, from, view),
             Question::LastEntry => changed::last_entry(view).map(Found::LastEntry),
+            Question::Reservations(()) => reservations::stored(view).map(Found::Reservations),
             Question::Dated(key) => {
                 let (value, revision) = (view.get(own(&key)), writing::revision_of(view, &key));
                 Ok(Found::Dated(value?.map(ByteBuf::from), revision?))

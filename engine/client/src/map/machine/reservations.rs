@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use machine::format::Format;
-use machine::{Entry, NotYet, Span, Tx, mutant};
+use machine::{Entry, NotYet, Span, Tx, View, mutant};
 
 use crate::map::command::{Commit, Priority, Reads, Refusal};
 use crate::map::keys::{RESERVED, span_of};
@@ -13,13 +13,22 @@ use crate::map::keys::{RESERVED, span_of};
 /// The longest time of a reservation. That of a program which has died holds up others for as long.
 pub(in crate::map) const RESERVED_MAX: Duration = Duration::from_secs(10);
 /// Only this many of the oldest are kept, since each transaction reads all.
-const RESERVATIONS_MAX: usize = 16;
+pub(in crate::map) const RESERVATIONS_MAX: usize = 16;
 /// More spans, or more bytes of keys, are reserved as one span that covers them.
 const SPANS_MAX: usize = 16;
 const KEYS_BYTES_MAX: usize = 4096;
 
 /// By ticket: the end in milliseconds since 1970, and the keys.
-type Reservations = BTreeMap<u64, (u64, Vec<Span>)>;
+pub(in crate::map) type Reservations = BTreeMap<u64, (u64, Vec<Span>)>;
+
+fn decode(stored: &[u8]) -> Reservations {
+    if stored.is_empty() { BTreeMap::new() } else { Format::Named.decode(stored).unwrap_or_default() }
+}
+
+/// The stored reservations, of which some may have expired.
+pub(super) fn stored(view: &View<'_>) -> Result<Reservations, NotYet> {
+    Ok(decode(view.get(RESERVED)?.unwrap_or_default()))
+}
 
 /// Lets `change` see the reservations that still hold, and stores what it leaves.
 fn update<T>(
@@ -28,8 +37,7 @@ fn update<T>(
     change: impl FnOnce(&mut Reservations) -> T,
 ) -> Result<T, NotYet> {
     let stored = tx.get(RESERVED)?.unwrap_or_default();
-    let mut all: Reservations =
-        if stored.is_empty() { BTreeMap::new() } else { Format::Named.decode(stored).unwrap_or_default() };
+    let mut all = decode(stored);
     all.retain(|_, (end_ms, _)| entry.unix_ms < *end_ms);
     let (result, mut bytes) = (change(&mut all), Vec::new());
     if !all.is_empty() {

@@ -3,80 +3,99 @@
 //! A reservation cannot refuse them, since they apply in the order of their calls. So their answers wait for the transaction, and
 //! their callers soon pause.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, select};
-use machine::Span;
 use machine::call::completion::{Completer, completion};
+use machine::{Span, mutant};
 
 use crate::group::{Group, Identity};
 use crate::link::lock;
 use crate::map::command::Commit;
 use crate::map::keys::span_of;
+use crate::map::machine::RESERVATIONS_MAX;
 
-/// The brakes of the process, oldest first, and their number.
-static ALL: Mutex<Vec<Arc<Mutex<State>>>> = Mutex::new(Vec::new());
+/// A map, the ticket of a transaction, and a serial number.
+type Name = (Identity, u64, usize);
+
+/// The brakes of the process, and their number.
+static ALL: Mutex<BTreeMap<Name, State>> = Mutex::new(BTreeMap::new());
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
+#[derive(Default)]
 struct State {
-    group: Identity,
     spans: Vec<Span>,
     until: Duration,
     writers: Vec<Completer<()>>,
 }
 
 /// The brake of one transaction. Dropping it gives the writers their answers.
-pub(super) struct Brake(Arc<Mutex<State>>);
+pub(super) struct Brake(Name);
 
 impl Brake {
-    pub(super) fn new(group: &Group) -> Brake {
-        let state =
-            State { group: group.identity(), spans: Vec::new(), until: Duration::ZERO, writers: Vec::new() };
-        let state = Arc::new(Mutex::new(state));
-        lock(&ALL).push(Arc::clone(&state));
+    pub(super) fn new(group: &Group, ticket: u64) -> Brake {
+        static SERIAL: AtomicUsize = AtomicUsize::new(0);
+        let name = (group.identity(), ticket, SERIAL.fetch_add(1, Relaxed));
+        lock(&ALL).insert(name, State::default());
         COUNT.fetch_add(1, Relaxed);
-        Brake(state)
+        Brake(name)
+    }
+
+    /// Whether the transaction with this ticket has a brake for the writes through `group`.
+    pub(super) fn exists(group: &Group, ticket: u64) -> bool {
+        let map = group.identity();
+        lock(&ALL).range((map, ticket, 0)..=(map, ticket, usize::MAX)).next().is_some()
+    }
+
+    fn with_state<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        work(lock(&ALL).get_mut(&self.0).expect("only its drop removes a brake"))
+    }
+
+    /// Sets the keys and the end of the brake.
+    pub(super) fn set(&self, spans: Vec<Span>, until: Duration) {
+        self.with_state(|state| (state.spans, state.until) = (spans, until));
     }
 
     /// Extends the brake to `until`. After a conflict outside its first `spans` it covers the whole map, as a reservation does.
     pub(super) fn extend(&self, spans: Vec<Span>, lost_on: &[u8], until: Duration) {
-        let mut state = lock(&self.0);
-        if state.spans.is_empty() {
-            state.spans = spans;
-        } else if !state.spans.iter().any(|span| span.contains(lost_on)) {
-            state.spans = vec![span_of(&..)];
-        }
-        state.until = until;
+        self.with_state(|state| {
+            if state.spans.is_empty() {
+                state.spans = spans;
+            } else if !state.spans.iter().any(|span| span.contains(lost_on)) {
+                state.spans = vec![span_of(&..)];
+            }
+            state.until = until;
+        });
     }
 
     /// Whether the brake has expired. The transaction may then have waited for one of the delayed writers.
     pub(super) fn has_run_out(&self, now: Duration) -> bool {
-        now >= lock(&self.0).until
+        self.with_state(|state| now >= state.until)
     }
 }
 
 impl Drop for Brake {
     fn drop(&mut self) {
         COUNT.fetch_sub(1, Relaxed);
-        lock(&ALL).retain(|other| !Arc::ptr_eq(other, &self.0));
+        let _dropped_without_the_lock = lock(&ALL).remove(&self.0);
     }
 }
 
-/// What the answer to a plain write must wait for.
+/// What the answer to a plain write must wait for. As with reservations, only the map's oldest brakes count.
 #[inline]
 pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFuture<'static, ()>> {
-    if COUNT.load(Relaxed) == 0 {
+    if COUNT.load(Relaxed) == 0 || mutant!("map.brake_ignored") {
         return None;
     }
-    let (tasks, all) = (group.tasks(), lock(&ALL));
-    let mut state = all.iter().map(|state| lock(state)).find(|state| {
-        state.group == group.identity()
-            && tasks.now() < state.until
-            && state.spans.iter().any(|span| commit.writes_in(span))
-    })?;
+    let (map, tasks) = (group.identity(), group.tasks());
+    let (now, mut all) = (tasks.now(), lock(&ALL));
+    let mut oldest = all.range_mut((map, 0, 0)..(map, u64::MAX, 0)).take(RESERVATIONS_MAX);
+    let (_, state) = oldest
+        .find(|(_, state)| now < state.until && state.spans.iter().any(|span| commit.writes_in(span)))?;
     let ((writer, released), until) = (completion(), state.until);
     state.writers.push(writer);
     Some(Box::pin(async move {

@@ -2,7 +2,7 @@
 //!
 //! After its first conflict it queues behind those of its process that have lost on the same key, so a hot key costs few entries.
 //! After its second it has a reservation in the map, which holds against the transactions of all processes, and a
-//! [brake](super::brake) for the plain writes of its own.
+//! [brake](super::brake) for the plain writes of its own. Other processes [poll](super::polling) for the reservation.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -14,6 +14,7 @@ use machine::call::completion::{Completer, Completion, completion};
 use serde::Deserialize;
 
 use super::brake::Brake;
+use super::polling;
 use crate::group::Handle;
 use crate::link::lock;
 use crate::map::command::{Clause, Commit, Priority, Refusal};
@@ -87,6 +88,8 @@ pub(super) struct Contender {
     attempts: u32,
     /// When it first lost, and when its last attempt began.
     began: [Duration; 2],
+    /// When its wait in the queue ended.
+    turn_began: Duration,
 }
 
 impl Contender {
@@ -101,12 +104,19 @@ impl Contender {
             brake: None,
             attempts: 1,
             began: Default::default(),
+            turn_began: Duration::ZERO,
         }
     }
 
-    /// One that keeps losing reserves only now and then: plain writes may be the cause, and other transactions would wait in vain.
+    /// One that keeps losing reserves only in 2 of 16 attempts, and for 1 s in every 8 s so that pollers see it.
+    /// Writers that no brake stops may be the cause, and other transactions would wait in vain.
     fn reserves(&self) -> bool {
-        self.place.is_some() && (self.attempts < ATTEMPTS_MIN || self.attempts % (2 * ATTEMPTS_MIN) < 2)
+        let period =
+            self.began[1].saturating_sub(self.turn_began).as_millis() / (4 * polling::PAUSE_MAX).as_millis();
+        self.place.is_some()
+            && (self.attempts < ATTEMPTS_MIN
+                || self.attempts % (2 * ATTEMPTS_MIN) < 2
+                || period.is_multiple_of(8) && self.group.group().tasks().has_running_clock())
     }
 
     /// Sends a command until it meets no older reservation.
@@ -146,7 +156,7 @@ impl Contender {
                 Reply::Refused(Refusal::Reserved) => {}
             }
             let pause = (waited / 4).max(tasks.now() - sent_at).max(Duration::from_millis(1));
-            if tasks.is_real() {
+            if tasks.has_running_clock() {
                 tasks.until(tasks.now() + pause).await;
             }
             // A clock that stands still must not make it wait for ever.
@@ -159,9 +169,9 @@ impl Contender {
         let (group, tasks) = (self.group.group(), self.group.group().tasks());
         match commit.clauses.last() {
             // A clock that stands still would never end the wait of a writer.
-            Some(Clause::Reads(reads, Priority::Reserving(..))) if tasks.is_real() => {
+            Some(Clause::Reads(reads, Priority::Reserving(ticket, _))) if tasks.has_running_clock() => {
                 if !self.brake.as_ref().is_some_and(|brake| brake.has_run_out(tasks.now())) {
-                    self.brake.get_or_insert_with(|| Brake::new(group)).extend(
+                    self.brake.get_or_insert_with(|| Brake::new(group, *ticket)).extend(
                         spans_of(reads),
                         lost_on,
                         tasks.now() + reserved,
@@ -187,6 +197,7 @@ impl Contender {
             self.place = Some(place);
             // The one before may wait for something that this one's caller has.
             select(OptionFuture::from(before), pin!(tasks.until(tasks.now() + RESERVED_MAX))).await;
+            self.turn_began = tasks.now();
         }
         self.began[1] = tasks.now();
         self.attempts += 1;

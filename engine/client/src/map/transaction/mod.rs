@@ -3,6 +3,7 @@
 mod brake;
 mod contention;
 mod nesting;
+mod polling;
 
 use std::ops::{Deref, RangeBounds};
 use std::sync::{Arc, MutexGuard};
@@ -15,6 +16,7 @@ pub(super) use self::brake::delay_of;
 use self::contention::Contender;
 pub(super) use self::contention::Queues;
 pub(super) use self::nesting::check_outside;
+pub(super) use self::polling::Poller;
 use super::command::{Addend, Commit};
 use super::keys::span_of;
 use super::reading::draft::{Draft, Write};
@@ -37,7 +39,7 @@ impl Map {
     /// expired, a clone of `work` runs again. So it should have no other effect, and returns what it finds.
     ///
     /// Transactions that want the same keys take turns, the oldest first. Inside `work`, a write on the map itself fails with
-    /// [`MapError::InTransaction`].
+    /// [`MapError::InTransaction`], and so does the transaction.
     ///
     /// # Errors
     /// That of `work` or of the commit. [`MapError::Conflict`] only after 30 s in which other writes kept changing what it reads.
@@ -63,7 +65,7 @@ impl Map {
             let (work, attempt) = (work.clone(), &tx);
             let start = async move { work(attempt).await };
             // The error is not kept across a wait, so that it need not be `Send`.
-            let result = match nesting::run(group.identity(), start).await {
+            let result = match nesting::run(group.identity(), start).await? {
                 Ok(result) => Some(result),
                 Err(_) if matches!(tx.draft().failure, Some(MapError::Expired(_))) => None,
                 Err(error) => return Err(error),

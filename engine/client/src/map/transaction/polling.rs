@@ -1,0 +1,128 @@
+//! Sets [brakes](super::brake) for the transactions of other programs.
+//!
+//! A map that sends plain writes polls for reservations. The replies to those writes cannot name them, since their form is released.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use machine::mutant;
+
+use super::brake::Brake;
+use crate::group::Handle;
+use crate::link::lock;
+use crate::map::command::{Clause, Commit};
+use crate::map::machine::{Found, MapMachine, Question, RESERVED_MAX, Reservations};
+
+/// The pause between two polls is shortest after a reservation has come or gone, and then grows.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The brakes end if a poll takes longer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// A ticket gets no new brake for this long after its last. Its transaction may have waited for one of the delayed writers.
+const SPARED_FOR: Duration = Duration::from_secs(4);
+
+/// The poller of one map and its clones.
+#[derive(Clone, Debug, Default)]
+pub(in crate::map) struct Poller(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    phase: Phase,
+    /// When a poll last found other tickets.
+    changed_at: Option<Duration>,
+    /// By ticket: when its brake ended.
+    spared: BTreeMap<u64, Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    /// The first write starts no poll, so a map that is made for one write costs no query.
+    #[default]
+    Unused,
+    /// The first write from `until` on starts to poll.
+    Resting {
+        until: Duration,
+    },
+    Polling {
+        written_at: Duration,
+    },
+}
+
+impl State {
+    fn next_poll(&self, now: Duration) -> Duration {
+        now + self.changed_at.map_or(PAUSE_MAX, |at| (now.saturating_sub(at) / 4).clamp(PAUSE_MIN, PAUSE_MAX))
+    }
+}
+
+impl Poller {
+    /// Notes a plain write, and starts to poll in the background if that is due.
+    pub(in crate::map) fn note_write(&self, map: &Handle<MapMachine>) {
+        let tasks = map.group().tasks();
+        if !tasks.has_running_clock() || mutant!("map.reservation_not_polled") {
+            return;
+        }
+        let (now, mut state) = (tasks.now(), lock(&self.0));
+        match state.phase {
+            Phase::Unused => state.phase = Phase::Resting { until: state.next_poll(now) },
+            Phase::Resting { until } if now < until => {}
+            Phase::Resting { .. } => {
+                state.phase = Phase::Polling { written_at: now };
+                drop(state);
+                tasks.spawn(self.clone().poll(map.clone()));
+            }
+            Phase::Polling { .. } => state.phase = Phase::Polling { written_at: now },
+        }
+    }
+
+    /// Polls while there are reservations and the map is written. A ticket that two polls find gets a brake.
+    async fn poll(self, map: Handle<MapMachine>) {
+        let (group, tasks) = (map.group(), map.group().tasks());
+        let (mut last, mut brakes, mut purged_at) = (Reservations::new(), BTreeMap::new(), tasks.now());
+        loop {
+            let (all, now) = (reservations(&map).await, tasks.now());
+            let ended = Vec::from_iter(brakes.keys().copied().filter(|ticket| !all.contains_key(ticket)));
+            brakes.retain(|ticket, _| all.contains_key(ticket));
+            let next_poll = {
+                let mut state = lock(&self.0);
+                state.spared.retain(|_, ended_at| now < *ended_at + SPARED_FOR);
+                state.spared.extend(ended.into_iter().map(|ticket| (ticket, now)));
+                if all.keys().ne(last.keys()) {
+                    state.changed_at = Some(now);
+                }
+                let is_idle =
+                    matches!(state.phase, Phase::Polling { written_at } if now > written_at + RESERVED_MAX);
+                if all.is_empty() || is_idle {
+                    state.phase = Phase::Resting { until: state.next_poll(now) };
+                    return;
+                }
+                for &ticket in all.keys().filter(|ticket| last.contains_key(ticket)) {
+                    if !state.spared.contains_key(&ticket) && !Brake::exists(group, ticket) {
+                        brakes.insert(ticket, Brake::new(group, ticket));
+                    }
+                }
+                state.next_poll(now)
+            };
+            brakes.iter().for_each(|(ticket, brake)| brake.set(all[ticket].1.clone(), now + RESERVED_MAX));
+            // A program may have died with its reservation, and only a command knows the leader's time.
+            if all != last {
+                (last, purged_at) = (all, now);
+            } else if now >= purged_at + PAUSE_MAX && !mutant!("map.dead_reservation_brakes") {
+                drop(map.propose(&Commit::of(Clause::Release(0))));
+                purged_at = now;
+            }
+            tasks.until(next_poll).await;
+        }
+    }
+}
+
+/// The stored reservations. An error counts as none, since a leader of an older release does not know the question.
+async fn reservations(map: &Handle<MapMachine>) -> Reservations {
+    let (asked, tasks) = (map.query(&Question::Reservations(())), map.group().tasks());
+    match select(pin!(asked), pin!(tasks.until(tasks.now() + ANSWER_WITHIN))).await {
+        Either::Left((Ok(Found::Reservations(all)), _)) => all,
+        _ => Reservations::new(),
+    }
+}
