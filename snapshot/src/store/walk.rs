@@ -65,7 +65,8 @@ pub(super) enum Source<'a> {
 
 enum Cursor<'a> {
     Changes(btree_map::Range<'a, Vec<u8>, Vec<u8>>),
-    Memtable(memtable::Cursor<'a>),
+    /// With the number of its steps.
+    Memtable(memtable::Cursor<'a>, usize),
     Up(FileItems<'a, Bytes>, &'a Arc<OpenFile>),
     Down(FileItemsBack<'a, Bytes>, &'a Arc<OpenFile>),
 }
@@ -95,7 +96,7 @@ impl<'a> Source<'a> {
         match self {
             Source::Changes(changes) => Ok(Cursor::Changes(changes.range::<[u8], _>(ends))),
             Source::Memtable(table) => {
-                Ok(Cursor::Memtable(table.walk(first, last.as_ref().map(Vec::as_slice), way == Way::Down)))
+                Ok(Cursor::Memtable(table.walk(first, last.as_ref().map(Vec::as_slice), way == Way::Down), 0))
             }
             Source::Run(run, reader) => match way {
                 Way::Up(detail) => {
@@ -134,7 +135,11 @@ impl<'a> Cursor<'a> {
                 let next = if descending { changes.next_back() } else { changes.next() };
                 return Ok(next.map(|(key, value)| (&key[..], &value[..])));
             }
-            Cursor::Memtable(items) => {
+            Cursor::Memtable(items, steps) => {
+                *steps += 1;
+                if steps.is_multiple_of(memtable::TOUCHED_MAX) && !descending {
+                    items.touch();
+                }
                 return Ok(items.next().map(|item| (item.key(), item.value().unwrap_or(DELETED))));
             }
             Cursor::Up(items, open) => (items.next(), open),

@@ -3,7 +3,7 @@
 use super::reading::SnapshotQuery;
 use super::take;
 use crate::definition::Machine;
-use crate::format::{Format, FormatError};
+use crate::format::{Format, FormatError, first_bytes};
 
 const POSTCARD_COMMAND: u8 = 1;
 const POSTCARD_QUERY: u8 = 2;
@@ -187,6 +187,11 @@ impl<'b> Logged<'b> {
         ((matches!(kind, COMMAND | TICK) || is_dated && M::IS_DATED) && tag == tag_of::<M>())
             .then_some(logged)
     }
+}
+
+/// The key with which a dated command begins, without the prefix of watched keys. It serves only for prefetching.
+pub fn first_key<M: Machine>(request: &[u8]) -> Option<&[u8]> {
+    first_bytes(Logged::decode::<M>(request).filter(|logged| logged.is_dated)?.body)
 }
 
 /// A query to a machine's group.

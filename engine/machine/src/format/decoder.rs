@@ -45,7 +45,7 @@ impl<'b> Decoder<'b> {
         Err(FormatError::new("a number has more than 128 bits"))
     }
 
-    fn bytes(&mut self) -> Decoded<&'b [u8]> {
+    pub(super) fn bytes(&mut self) -> Decoded<&'b [u8]> {
         let len = usize::try_from(self.number()?).unwrap_or(usize::MAX);
         self.rest.split_off(..len).ok_or_else(cut_off)
     }

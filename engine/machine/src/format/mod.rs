@@ -95,3 +95,9 @@ impl Format {
         if rest.is_empty() { Ok(value) } else { Err(FormatError::new("bytes are left behind the value")) }
     }
 }
+
+/// The string of bytes with which a named value begins, within any lists. The rest of the value is not read.
+pub(crate) fn first_bytes(value: &[u8]) -> Option<&[u8]> {
+    let start = value.iter().position(|tag| !matches!(*tag, LIST | END))?;
+    decoder::Decoder { rest: value[start..].strip_prefix(&[BYTES])?, depth: 0 }.bytes().ok()
+}

@@ -106,3 +106,12 @@ fn no_bytes_panic_or_overflow_the_stack() {
         }
     }
 }
+
+#[test]
+fn the_first_bytes_are_found_behind_empty_lists() {
+    let (key, mut value) = (serde_bytes::Bytes::new(&[7; 200]), Vec::new());
+    Format::Named.encode(&([0; 0], [(key, 1)]), &mut value).unwrap();
+    assert_eq!(super::first_bytes(&value), Some(&key[..]));
+    assert!((0..200).all(|end| super::first_bytes(&value[..end]).is_none()));
+    assert_eq!(super::first_bytes(&[super::LIST, 1, super::BYTES, 0]), None);
+}

@@ -15,6 +15,7 @@ use machine::call::{put_sized, request, take, take_sized};
 use machine::run::{Effect, Halt, Runner, Versions};
 use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk};
 use raft::EntryId;
+use smallvec::SmallVec;
 use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Store};
 
 use self::snapshots::Offers;
@@ -30,6 +31,9 @@ const RUNNER_HEAD: u8 = 2;
 
 /// The size of the row cache: none, as ranges are read from the files.
 const ROWS_BYTES_MAX: u64 = 0;
+
+/// A smaller memtable stays in the processor's caches without prefetching.
+const CACHED_BYTES: u64 = 4 << 20;
 
 /// A call of the machine does not pause in its first steps, so other groups see a short call as a whole.
 const UNPAUSED_STEPS: u32 = 20_000;
@@ -195,10 +199,20 @@ impl<M: Machine> App for Ordered<M> {
     }
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
-        if let Ahead::Blocks(id, _, command) = ahead
-            && !self.store.0.is_resident()
-        {
-            let _dropped = self.run(id, command);
+        let store = &self.store.0;
+        match ahead {
+            Ahead::Blocks(id, _, command) if !store.is_resident() => drop(self.run(id, command)),
+            Ahead::Caches(requests) if M::IS_DATED && store.memtable_bytes() >= CACHED_BYTES => {
+                let prefix = M::WATCHED.unwrap_or_default();
+                let mut stored = SmallVec::<[u8; 64]>::from_slice(prefix);
+                let spots = requests.filter_map(request::first_key::<M>).map(|key| {
+                    stored.truncate(prefix.len());
+                    stored.extend_from_slice(key);
+                    store.spot(&stored)
+                });
+                store.touch(spots.collect());
+            }
+            _ => {}
         }
     }
 
