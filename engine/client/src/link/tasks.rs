@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Condvar, LazyLock, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{Thread, current, park};
@@ -14,9 +16,11 @@ use super::lock;
 
 /// Blocks this thread until a future of this library is ready.
 pub fn wait<F: Future>(future: F) -> F::Output {
-    struct Unpark(Thread);
+    // The flag keeps a wake-up whose token a blocking call inside the future has taken.
+    struct Unpark(Thread, AtomicBool);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {
+            self.1.store(true, Release);
             self.0.unpark();
         }
     }
@@ -25,11 +29,16 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         return output;
     }
-    let waker = Waker::from(Arc::new(Unpark(current())));
+    let unpark = Arc::new(Unpark(current(), AtomicBool::new(false)));
+    let waker = Waker::from(Arc::clone(&unpark));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
-            Poll::Pending => park(),
+            Poll::Pending => {
+                while !unpark.1.swap(false, Acquire) {
+                    park();
+                }
+            }
         }
     }
 }
@@ -184,5 +193,23 @@ impl Tasks {
     /// Waits before a failed call is repeated.
     pub async fn back_off(&self) {
         self.until(self.now() + Duration::from_millis(50)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_future_that_parks_its_thread_is_still_woken() {
+        let ((done, ended), mut polls) = (std::sync::mpsc::channel(), 0);
+        let parking = std::future::poll_fn(move |context| {
+            polls += 1;
+            context.waker().wake_by_ref();
+            std::thread::park_timeout(Duration::ZERO);
+            if polls < 4 { Poll::Pending } else { Poll::Ready(polls) }
+        });
+        std::thread::spawn(move || done.send(wait(parking)));
+        assert_eq!(ended.recv_timeout(Duration::from_secs(60)), Ok(4));
     }
 }

@@ -35,6 +35,8 @@ use wire::Greeting;
 #[derive(Clone)]
 pub struct Client {
     link: Arc<Remote>,
+    /// Its clones share what they know of hot keys.
+    map: Map,
     greeting: Arc<Greeting>,
 }
 
@@ -85,7 +87,7 @@ impl Client {
     /// # Errors
     /// The cluster has another machine.
     pub fn map(&self) -> Result<Map, WrongMachine> {
-        self.handle::<MapMachine>().map(|handle| Map::new(handle.group().clone()))
+        self.handle::<MapMachine>().map(|_| self.map.clone())
     }
 
     /// The machine of the first group.
@@ -181,7 +183,12 @@ impl Connector {
             .name("ringraft-client".to_owned())
             .spawn(|| driver.run())
             .map_err(|error| lacks(&error))?;
-        Ok(Client { link, greeting: greeting.await.ok_or_else(|| lacks(&"its thread has ended"))??.into() })
+        let map = Map::new(Group::new(GroupId(1), link.clone()));
+        Ok(Client {
+            link,
+            map,
+            greeting: greeting.await.ok_or_else(|| lacks(&"its thread has ended"))??.into(),
+        })
     }
 }
 

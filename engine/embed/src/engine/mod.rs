@@ -37,6 +37,8 @@ pub use ready::{ReadyError, Waiting};
 pub struct Engine {
     running: Running,
     link: Arc<NodeLink>,
+    /// Its clones share what they know of hot keys.
+    map: Map,
     ending: Arc<Mutex<Ending>>,
     /// It listens for no peers.
     is_solitary: bool,
@@ -81,7 +83,8 @@ impl Engine {
         let is_solitary = config.is_solitary;
         let running = Running::start(config, make_apps)?;
         let link = Arc::new(NodeLink::new(Arc::clone(&running.directory), running.deadline));
-        Ok(Engine { running, link, ending, is_solitary })
+        let map = Map::new(Group::new(GroupId(1), link.clone()));
+        Ok(Engine { running, link, map, ending, is_solitary })
     }
 
     /// The settings of node `node` as a guest in a program, with its data in `data_dir`. A new node has one shard and one group,
@@ -134,7 +137,7 @@ impl Engine {
     /// # Errors
     /// The engine was started with another machine.
     pub fn map(&self) -> Result<Map, WrongMachine> {
-        self.handle::<MapMachine>().map(|handle| Map::new(handle.group().clone()))
+        self.handle::<MapMachine>().map(|_| self.map.clone())
     }
 
     /// The handle to a group; `None` when there is no such group. Groups are numbered from 1. Where they split and merge,

@@ -99,26 +99,26 @@ fn a_hot_key_starves_no_caller_and_costs_few_entries() {
 fn plain_puts_starve_no_transaction_of_their_program() {
     let dir = tempfile::tempdir().unwrap();
     let map: &Map = &Database::open(dir.path()).unwrap();
-    transact_beside_puts(map, &[map; 4], 100);
+    transact_beside_puts(map, &|_| map.clone(), 100);
 }
 
 #[test]
 fn plain_puts_starve_no_transaction_of_another_program() {
     let cluster = three();
-    let remote = wait(cluster.client().connect()).unwrap().map().unwrap();
-    let [one, two] = [1, 2].map(|node| cluster.node(node).map().unwrap());
-    transact_beside_puts(&one, &[&two, &two, &remote, &remote], u32::MAX);
+    let (client, engine) = (wait(cluster.client().connect()).unwrap(), cluster.node(2));
+    let map_of = |writer: u8| if writer < 2 { engine.map() } else { client.map() }.unwrap();
+    transact_beside_puts(&cluster.node(1).map().unwrap(), &map_of, u32::MAX);
 }
 
-/// Commits five slow transactions that read a key, which a thread for each of `writers` keeps putting.
-fn transact_beside_puts(map: &Map, writers: &[&Map], runs_max: u32) {
+/// Commits five slow transactions that read a key, which four writers keep putting. They take a new handle for each put.
+fn transact_beside_puts(map: &Map, map_of: &(dyn Fn(u8) -> Map + Sync), runs_max: u32) {
     scope(|threads| {
         let running = Arc::new(());
-        for writer in writers {
+        for writer in 0..4 {
             let running = Arc::downgrade(&running);
             threads.spawn(move || {
                 while running.strong_count() > 0 {
-                    writer.put("hot", "plain").wait().unwrap();
+                    map_of(writer).put("hot", "plain").wait().unwrap();
                 }
             });
         }
