@@ -190,6 +190,7 @@ impl<'b> Logged<'b> {
 }
 
 /// The key with which a dated command begins, without the prefix of watched keys. It serves only for prefetching.
+#[doc(hidden)]
 pub fn first_key<M: Machine>(request: &[u8]) -> Option<&[u8]> {
     first_bytes(Logged::decode::<M>(request).filter(|logged| logged.is_dated)?.body)
 }
