@@ -55,8 +55,6 @@ fn one_surviving_directory_becomes_a_cluster_again() {
     assert_eq!((balance(&first), once(&first), in_third(&first)), (70, reply, 2));
     let (left, index) = send(&first, &Command::Withdraw { amount: 10 });
     assert!(left == 60 && index > reply.1, "version 1 is still in force, and indexes go on");
-    // A new cluster refuses a node of another version until its level has risen.
-    until(|| first.level() == ringraft::Level::NEWEST);
     first.add_member_blocking(2, peers[1]).unwrap();
     let second = node(2, new.path(), &peers[..2]).groups(3).start(account::<2>).unwrap();
     wait(second.caught_up(PATIENCE)).unwrap();

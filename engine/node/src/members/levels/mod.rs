@@ -97,6 +97,11 @@ impl Members {
         self.node(node).and_then(|node| self.release(node, None)).is_some_and(|release| release.born >= level)
     }
 
+    /// Whether the cluster is on its way to `level` without an operator, as far as its active members tell.
+    pub(crate) fn may_rise_to(&self, level: Level) -> bool {
+        self.next_level() >= level || self.active().into_iter().all(|node| self.is_born_at(node, level))
+    }
+
     /// The machine that a member has announced last.
     pub(crate) fn program(&self, node: &Node) -> Option<Program> {
         let (name, _) = self.said_by(node.node, node.incarnation)?;

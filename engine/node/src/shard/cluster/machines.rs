@@ -30,6 +30,16 @@ impl Comparison {
             return;
         }
         let theirs = fixed.clone().or_else(|| members.usual_lineage());
+        // A restored cluster reaches the level of versions by itself, and may then allow this one.
+        let is_older =
+            |theirs: &Lineage| theirs.name == facts.name() && theirs.current < facts.program.data.current;
+        if fixed.is_none()
+            && facts.has_versions
+            && theirs.as_ref().is_some_and(is_older)
+            && members.may_rise_to(VERSIONS.needs)
+        {
+            return;
+        }
         self.objection = theirs.and_then(|theirs| objection(&facts.program, &theirs, fixed.is_some()));
         if let Some(Lineage { first, current, .. }) =
             fixed.filter(|fixed| facts.has_versions && fixed.name == facts.name())
