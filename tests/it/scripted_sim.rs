@@ -1029,3 +1029,8 @@ fn a_round_takes_no_read_without_proof() {
 fn a_split_loses_no_write_of_a_bundle() {
     on_many_seeds(bundle_scripts::a_split_loses_no_write_of_a_bundle);
 }
+
+#[test]
+fn writes_load_the_parts_of_large_values() {
+    on_many_seeds(compaction_scripts::writes_load_the_parts_of_large_values);
+}

@@ -62,7 +62,7 @@ pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply,
 pub use exec::{
     broadcast::Broadcast,
     notice, pieces,
-    rehearsal::rehearse,
+    rehearsal::{rehearse, rehearse_within},
     screen,
     scripts::{RecentScripts, ScriptTexts},
     users,

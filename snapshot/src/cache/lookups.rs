@@ -243,7 +243,7 @@ impl Lookups {
     }
 
     /// Whether the last look missed a block.
-    pub(crate) fn has_missed(&self) -> bool {
+    pub fn has_missed(&self) -> bool {
         self.0.has_missed.get()
     }
 

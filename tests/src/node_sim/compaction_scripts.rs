@@ -207,6 +207,34 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     script.end();
 }
 
+/// A write finds its key and then its part on the disk. Both are loaded before it is appended, so no entry misses a block.
+pub fn writes_load_the_parts_of_large_values(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 400 << 10);
+    });
+    let mut text = |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric()));
+    for key in 0..40 {
+        let fields = String::from_iter((0..150).map(|field| format!(" f{field} {}", text(100))));
+        write_all(&mut script, &[format!("HSET h{key}{fields}"), format!("SET k{key} {}", text(9000))]);
+    }
+    script.save(0);
+    script.pass(3000 * MS);
+    script.restart(0);
+    write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("HSET h{key} f0 new"))));
+    script.pass(1000 * MS);
+    runtime::probe::take_marks();
+    for key in 20..40 {
+        let reply = script.ask_at_once(0, &format!("HSET h{key} f77 new"));
+        script.claim(reply == Some(Value::Integer(0)), &format!("HSET gives {reply:?}"));
+    }
+    let marks = runtime::probe::take_marks();
+    let (ahead, late) = (marks.get("write.loads_ahead"), marks.get("apply.cold"));
+    script
+        .claim(ahead.is_some() && late.is_none(), &format!("{ahead:?} loads were ahead, and {late:?} late"));
+    script.end();
+}
+
 /// The leader changes while a follower's cold write waits and warm writes have arrived behind it. Each write takes effect once.
 pub fn warm_and_cold_writes_outlast_their_leader(mut random: Rng, trace: Trace) {
     let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
@@ -219,8 +247,8 @@ pub fn warm_and_cold_writes_outlast_their_leader(mut random: Rng, trace: Trace) 
         script.send_aside(machine, line);
         script.pass(40 * MS);
     }
-    let far = script.ask_at_once(0, "GET far");
-    script.claim(far == Some(bulk("1")) && script.now_us() < thaw_us, "no warm write has passed");
+    let have_passed = ["GET near", "GET far"].map(|line| script.ask_at_once(0, line) == Some(bulk("1")));
+    script.claim(have_passed == [true; 2] && script.now_us() < thaw_us, "a warm write has not passed");
     if nodes > 1 && random.bool() {
         script.restart(0)
     } else {

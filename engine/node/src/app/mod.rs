@@ -359,8 +359,15 @@ pub enum Ahead<'a, 'r> {
     Caches(&'a mut dyn Iterator<Item = &'r [u8]>),
     /// Read what this entry will read, so that missing blocks are requested.
     Blocks(EntryId, Level, &'r [u8]),
-    /// The blocks of the keys that a client's write will read. The write has not been screened, and must not run.
-    Keys(Level, &'r [u8]),
+    /// The same for a client's write. It has not been screened, so it must stay within the node's limits.
+    Write {
+        /// The cluster's feature level.
+        level: Level,
+        /// Its bytes.
+        write: &'r [u8],
+        /// The look ends soon after this much [work](runtime::pulse::work).
+        units_max: u64,
+    },
     /// Find out how cold the keys are that this leader would evict next.
     Victims,
 }

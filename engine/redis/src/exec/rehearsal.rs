@@ -25,15 +25,19 @@ use crate::exec::work::{execute, execute_call};
 
 /// Reads what a command would read, and changes nothing.
 pub fn rehearse(keys: &dyn Keyspace, command: &Command<'_>) {
-    let out = &mut Vec::new();
+    rehearse_within(keys, command, u64::MAX);
+}
+
+/// The same, up to about `units_max` of [work](pulse::work).
+pub fn rehearse_within(keys: &dyn Keyspace, command: &Command<'_>, units_max: u64) {
+    let (out, work_until) = (&mut Vec::new(), pulse::counted().saturating_add(units_max));
+    let at = |unix_ms| Rehearsal { work_until, ..Rehearsal::new(keys, unix_ms) };
     let _is_known = match command.with_limits().0 {
         Command::Wait(wait) => match &wait.step {
-            WaiterAction::Attempt(_, call) => {
-                execute_call(call, &mut Rehearsal::new(keys, wait.time_ms), out)
-            }
+            WaiterAction::Attempt(_, call) => execute_call(call, &mut at(wait.time_ms), out),
             WaiterAction::Leave | WaiterAction::Fence => true,
         },
-        _ => execute(&mut Rehearsal::new(keys, 0), command, out),
+        _ => execute(&mut at(0), command, out),
     };
 }
 
@@ -59,6 +63,8 @@ pub struct Rehearsal<'k> {
     taken_bytes: u64,
     /// What they may take with the request that runs.
     allowed_bytes: u64,
+    /// The [count of work](pulse::counted) that the request may reach.
+    work_until: u64,
     /// The events that it records, where no replica will run its commands.
     pub(crate) wanted_events: Events,
     pub(crate) events: Vec<(&'static str, u8, Key)>,
@@ -137,6 +143,7 @@ impl<'k> Rehearsal<'k> {
             missed_expired: Cell::new(false),
             taken_bytes: 0,
             allowed_bytes: base.limits().memory_bytes,
+            work_until: u64::MAX,
             wanted_events: Events::default(),
             events: Vec::new(),
         }
@@ -173,10 +180,10 @@ impl<'k> Rehearsal<'k> {
         self.allowed_bytes = self.taken_bytes.saturating_add(self.base.limits().memory_bytes);
     }
 
-    /// Whether the request has changed more than memory allows. All parts are absent from then on, so that its command
+    /// Whether the request has exceeded its memory or its work. All parts are absent from then on, so that its command
     /// soon ends. Its result is void.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.taken_bytes > self.allowed_bytes
+        self.taken_bytes > self.allowed_bytes || pulse::counted() > self.work_until
     }
 
     /// Hands out whether a lookup has skipped a key that has expired though the log does not say so yet.
@@ -339,7 +346,7 @@ impl Parts for Rehearsal<'_> {
             if passed >= STRETCH_PARTS_MIN {
                 self.removed.borrow_mut().insert((id, first), last);
             }
-            found
+            found.filter(|_| pulse::counted() <= self.work_until)
         }))
     }
 }

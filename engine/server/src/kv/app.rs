@@ -149,8 +149,13 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
-            Ahead::Keys(level, write) => {
-                Command::decode(write).iter().for_each(|write| _ = self.look_at_written(write, level))
+            Ahead::Write { level, write, units_max } => {
+                if let Ok(write) = &Command::decode(write)
+                    && self.look_at_written(write, level)
+                {
+                    self.limits.set(self.tuning.limits);
+                    redis::rehearse_within(self, write, units_max);
+                }
             }
             Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {

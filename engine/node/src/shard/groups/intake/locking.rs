@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft::{NodeId, Time};
+use raft::Time;
 use runtime::Disk;
 use smallvec::SmallVec;
 
@@ -14,6 +14,7 @@ use crate::app::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 use crate::base::level::EARLY_BUSY;
 use crate::request::{Kind, Lane, Offer, Outcome, Request, RequestHead, Retry, encoded};
 use crate::shard::groups::leader::LockTable;
+use crate::shard::groups::replica::metadata::ascends;
 
 /// A script that meets locked keys for this long becomes a transaction, which gets its turn by its age.
 const SCRIPT_WAIT: Duration = Duration::from_millis(100);
@@ -225,15 +226,4 @@ impl<D: Disk> Intake<'_, D> {
         metrics.stuck_keys.set(sum.stuck_keys);
         metrics.parked_requests.set(parked);
     }
-}
-
-/// Whether a request has a higher number than the `last` one of its origin. The metadata of one round relies on that, and requests
-/// that were parked come in the order of their ages.
-fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
-    let Some((node, sequence)) = head.reply_to.origin() else { return true };
-    let Some((_, before)) = last.iter_mut().find(|(other, _)| *other == node) else {
-        last.push((node, sequence));
-        return true;
-    };
-    std::mem::replace(before, sequence) < sequence
 }

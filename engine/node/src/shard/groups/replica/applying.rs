@@ -295,6 +295,7 @@ impl Replica {
             Ended::Decided(decision) => self.decisions.ready = Some(Box::new(decision)),
             Ended::Joined(joined) => self.end_join(joined, answers),
             Ended::Probed => {}
+            Ended::FoundWarm => self.cold_writes.end_loading(self.raft.last()),
         }
     }
 

@@ -1,9 +1,10 @@
 //! The metadata that a leader gives the entries of [identified](crate::request::origin) requests.
 
 use raft::NodeId;
+use smallvec::SmallVec;
 
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
-use crate::request::{Offer, Routing};
+use crate::request::{Offer, RequestHead, Routing};
 
 /// The most bytes of earlier answers that a leader keeps for metadata.
 const UNLOGGED_BYTES_MAX: usize = 4 << 20;
@@ -106,4 +107,16 @@ impl Metadata {
             unlogged.retain(|answer| places.next() >= Some(self.taken(answer.node)));
         }
     }
+}
+
+/// Whether a request has a higher number than the `last` one of its origin. The metadata of one round relies on that, and parked
+/// requests, warm writes and bundles change their places.
+#[inline]
+pub(crate) fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
+    let Some((node, sequence)) = head.reply_to.origin() else { return true };
+    let Some((_, before)) = last.iter_mut().find(|(other, _)| *other == node) else {
+        last.push((node, sequence));
+        return true;
+    };
+    std::mem::replace(before, sequence) < sequence
 }

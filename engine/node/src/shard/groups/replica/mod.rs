@@ -22,7 +22,7 @@ mod lock_state;
 mod locking;
 pub(crate) mod machine;
 mod measuring;
-pub(crate) mod metadata;
+pub(super) mod metadata;
 mod passing;
 mod probing;
 mod reading;

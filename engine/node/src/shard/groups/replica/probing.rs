@@ -1,12 +1,12 @@
 //! Runs writes before their time, only to request the blocks that they will miss.
 //!
 //! A committed entry that misses a block holds up its group. So while writes miss, a leader loads their blocks before it appends them,
-//! and other connections pass them meanwhile: with reads, and with *warm* writes, whose keys are in memory.
+//! and other connections pass them meanwhile: with reads, and with *warm* writes, which miss no block.
 
 use std::collections::BTreeSet;
 
 use raft::{Check, Entry, EntryKind};
-use runtime::Buffer;
+use runtime::{Buffer, pulse};
 use snapshot::Lookups;
 
 use super::Replica;
@@ -24,6 +24,8 @@ use crate::shard::groups::router::Router;
 const WRITES_MAX: usize = 256;
 /// The most bytes of writes that are probed for warmth at a time, since that is done outside of a task.
 const WARM_BYTES_MAX: usize = 16 << 10;
+/// The same for their [work](pulse::work).
+const WARM_UNITS_MAX: u64 = 20_000;
 /// No write passes more held requests than this, which bounds the search.
 const PASSED_MAX: usize = 1024;
 
@@ -59,32 +61,49 @@ impl Replica {
             _ if self.decisions.ready.is_some() => requests.len(),
             ColdWrites::Loading(loading) => loading.warm,
             ColdWrites::Expected { loaded: loaded @ 1.., .. } => loaded,
+            ColdWrites::Loaded { writes, loads } => {
+                self.probe_writes(requests, (writes, loads), level, lookups)
+            }
             ColdWrites::Expected { until, .. } if self.raft.last() < until => {
-                let writes =
-                    Vec::from_iter(places.clone().take(WRITES_MAX).map(|place| encoded(requests[place].1)));
-                let (count, before) = (writes.len(), lookups.wanted_bytes());
-                self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
-                    for write in writes {
-                        lookups.look_ahead(1, || {
-                            worker.machine.inspect(|machine| machine.look_ahead(Ahead::Keys(level, &write)))
-                        });
-                    }
-                    Ended::Probed
-                });
-                if self.is_busy() || lookups.wanted_bytes() > before {
-                    runtime::mark!("write.loads_ahead");
-                    self.cold_writes = ColdWrites::Loading(Loading { probed: count, ..Loading::default() });
-                    return 0;
-                }
-                self.cold_writes = ColdWrites::Expected { loaded: count, until };
-                count
+                self.probe_writes(requests, (WRITES_MAX, 0), level, lookups)
             }
             ColdWrites::None | ColdWrites::Expected { .. } => {
                 self.cold_writes = ColdWrites::None;
                 requests.len()
             }
         };
-        places.nth(writes).unwrap_or(requests.len())
+        if self.is_busy() { 0 } else { places.nth(writes).unwrap_or(requests.len()) }
+    }
+
+    /// Probes the first `count` plain writes after so many `loads` for them, and returns how many may be appended.
+    fn probe_writes(
+        &mut self,
+        requests: &[Offer<'_>],
+        (count, loads): (usize, u8),
+        level: Level,
+        lookups: &Lookups,
+    ) -> usize {
+        let writes = requests.iter().copied().filter(is_plain_write).take(count);
+        let writes = Vec::from_iter(writes.map(|(_, body)| encoded(body)));
+        let (count, before) = (writes.len(), self.cold_writes);
+        self.cold_writes = ColdWrites::Loading(Loading { probed: count, loads, ..Loading::default() });
+        let ended = self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
+            let misses = |write: &&Vec<u8>| {
+                let ahead = Ahead::Write { level, write, units_max: u64::MAX };
+                lookups.look_ahead(1, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
+                lookups.has_missed()
+            };
+            if writes.iter().filter(misses).count() > 0 { Ended::Probed } else { Ended::FoundWarm }
+        });
+        if !matches!(ended, Some(Ended::FoundWarm)) {
+            runtime::mark!("write.loads_ahead");
+            return 0;
+        }
+        self.cold_writes = match before {
+            ColdWrites::Expected { until, .. } => ColdWrites::Expected { loaded: count, until },
+            _ => ColdWrites::after_miss(count, self.raft.last()),
+        };
+        count
     }
 
     /// Lets the warm writes overtake the held plain requests of other connections, and returns whether any do.
@@ -92,23 +111,28 @@ impl Replica {
         let ColdWrites::Loading(mut loading @ Loading { warm: 0, .. }) = self.cold_writes else {
             return false;
         };
-        if self.is_busy() || !router.take_new_writes() || runtime::mutant!("write.cold_holds_all") {
+        let has_news =
+            |router: &mut Router| router.take_new_writes() || loading.loads > 0 && loading.kept == 0;
+        if self.is_busy() || !has_news(router) || runtime::mutant!("write.cold_holds_all") {
             return false;
         }
-        let mut room = WARM_BYTES_MAX;
+        let (mut room, until) = (WARM_BYTES_MAX, pulse::counted() + WARM_UNITS_MAX);
         let mut is_warm = |write: &[u8]| {
+            // One long write leaves work for the others.
+            let (began, units_max) = (pulse::counted(), until.saturating_sub(pulse::counted()) / 2);
+            let ahead = Ahead::Write { level, write, units_max };
             room.checked_sub(write.len()).map(|left| room = left).is_some()
-                && lookups.is_resident(|| {
-                    self.machine.inspect(|machine| machine.look_ahead(Ahead::Keys(level, write)))
-                })
+                && lookups.is_resident(|| self.machine.inspect(|machine| machine.look_ahead(ahead)))
+                && pulse::counted() - began <= units_max
         };
         let (mut waiting, mut kept, mut is_barred) = (BTreeSet::new(), 0, false);
         let has_warm = router.put_first(PASSED_MAX, |request| {
             let is_write = is_plain_write(&request.offer());
             is_barred |= is_bundle(request.offer()) || !is_write && request.head.kind != Kind::Read;
-            // All writes of another node keep their order, on which its retries rely.
-            let (node, connection) = request.head.reply_to.connection_name();
-            let sender = node.ok_or(connection);
+            let mut sender = request.head.reply_to.connection_name();
+            if sender.0.is_some() && runtime::mutant!("write.cold_holds_its_node") {
+                sender.1 = 0;
+            }
             let is_next = !waiting.contains(&sender) || runtime::mutant!("write.passes_own_cold_write");
             let passes = is_write && !is_barred && kept >= loading.kept && is_next && is_warm(&request.bytes);
             if passes {

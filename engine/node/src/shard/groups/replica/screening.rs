@@ -1,7 +1,10 @@
 //! Has a leader's machine screen writes. It knows the applied state alone, so the replica keeps a bound of what its unapplied entries
 //! add to a key.
 
+use smallvec::SmallVec;
+
 use super::Replica;
+use super::metadata::ascends;
 use crate::app::{self, Cost, GROWTH_PER_BYTE, Verdict};
 use crate::request::{Encode, Kind, Offer, RequestHead, encoded};
 
@@ -37,11 +40,13 @@ impl Replica {
 
     /// Screens the requests at the front that take the same way.
     pub(crate) fn stretch(&mut self, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
-        let (mut pending, mut between) = (self.pending_growth(), 0);
+        let (mut pending, mut between, mut last) = (self.pending_growth(), 0, SmallVec::new());
         let round_max = if self.has_applied_all() { ROUND_REQUESTS_MAX } else { 1 };
         let mut stretch = Stretch { replaced: Vec::new(), way: Way::Plain, growth: 0 };
         for (head, body) in requests {
-            if stretch.way == Way::Decided && stretch.replaced.len() + between >= round_max {
+            if !ascends(&mut last, head)
+                || stretch.way == Way::Decided && stretch.replaced.len() + between >= round_max
+            {
                 break;
             }
             let (way, replaced, growth) = match self.verdict(head, *body, pending) {

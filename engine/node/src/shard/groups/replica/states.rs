@@ -71,6 +71,9 @@ impl Readiness {
 /// After a miss the writes of this many further entries are probed. Writes to resident keys thus pay nothing.
 const ENTRIES_AFTER_MISS: u64 = 1024;
 
+/// Writes are appended after this many rounds of loading, even if they still miss blocks.
+const LOADS_MAX: u8 = 12;
+
 /// How a leader takes its next plain writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColdWrites {
@@ -80,6 +83,8 @@ pub(super) enum ColdWrites {
     Expected { loaded: usize, until: Index },
     /// Only warm writes, while the cold writes wait for their blocks.
     Loading(Loading),
+    /// This many after another probe, since the blocks of their `loads` may lead to further ones.
+    Loaded { writes: usize, loads: u8 },
 }
 
 /// The plain writes that a leader holds while blocks are loaded for them.
@@ -91,6 +96,8 @@ pub(super) struct Loading {
     pub(super) probed: usize,
     /// The number of writes that were examined and must keep their places.
     pub(super) kept: usize,
+    /// The number of earlier rounds for the same writes.
+    pub(super) loads: u8,
     /// The round, once it has begun.
     pub(super) round: Option<u64>,
 }
@@ -108,7 +115,25 @@ impl ColdWrites {
 
     /// Returns whether it has waited for the round.
     pub(super) fn end_load(&mut self, round: u64, last: Index) -> bool {
-        let ColdWrites::Loading(Loading { warm, probed, round: awaited, .. }) = *self else { return false };
-        (awaited == Some(round)).then(|| *self = ColdWrites::after_miss(warm + probed, last)).is_some()
+        match *self {
+            ColdWrites::Loading(Loading { warm, probed, loads, round: awaited, .. })
+                if awaited == Some(round) =>
+            {
+                if probed > 0 && loads + 1 < LOADS_MAX && !runtime::mutant!("write.loads_once") {
+                    *self = ColdWrites::Loaded { writes: warm + probed, loads: loads + 1 };
+                } else {
+                    self.end_loading(last);
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Lets the held writes be appended.
+    pub(super) fn end_loading(&mut self, last: Index) {
+        if let ColdWrites::Loading(Loading { warm, probed, .. }) = *self {
+            *self = ColdWrites::after_miss(warm + probed, last);
+        }
     }
 }

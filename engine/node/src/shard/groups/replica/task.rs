@@ -39,6 +39,8 @@ pub(crate) enum Ended {
     Joined(Vec<Vec<u8>>),
     /// Later requests have run ahead, to request their blocks.
     Probed,
+    /// The probed writes have missed no block.
+    FoundWarm,
 }
 
 /// Why a read may be answered from the present state.

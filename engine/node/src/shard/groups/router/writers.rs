@@ -3,7 +3,7 @@
 //! An entry that has a waiter here names its client by that. Another one names a forwarded request in its metadata, and the leader's
 //! answer has ended that request already. So the clients of forwarded writes are kept until their entries come.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use raft::Term;
 
@@ -17,24 +17,39 @@ const KEPT_MAX: usize = 16_384;
 pub(crate) struct Writers {
     /// This shard's number, while some client of the node wants to know which keys change.
     pub(crate) wanted_on: Option<u16>,
-    /// The term and number of each request, oldest first.
-    forwarded: VecDeque<((Term, u64), ReplyTo)>,
+    /// By the term and number of each request. Their entries may come in another order.
+    forwarded: BTreeMap<(Term, u64), ReplyTo>,
+    /// The request that was looked for last. One entry may have several events.
+    last: Option<(Term, u64)>,
 }
 
 impl Writers {
     /// Keeps the client of an identified write.
     pub(crate) fn push(&mut self, request: (Term, u64), to: ReplyTo) {
         if self.forwarded.len() == KEPT_MAX {
-            self.forwarded.pop_front();
+            self.forwarded.pop_first();
         }
-        self.forwarded.push_back((request, to));
+        self.forwarded.insert(request, to);
     }
 
-    /// The client of a request, after all earlier ones are forgotten.
+    /// The client of a request. It is forgotten when another is looked for.
     pub(crate) fn find(&mut self, request: (Term, u64)) -> Option<ReplyTo> {
-        while self.forwarded.front().is_some_and(|(oldest, _)| *oldest < request) {
-            self.forwarded.pop_front();
+        if let Some(last) = self.last.replace(request).filter(|last| *last != request) {
+            self.forwarded.remove(&last);
         }
-        self.forwarded.front().filter(|(oldest, _)| *oldest == request).map(|(_, to)| *to)
+        self.forwarded.get(&request).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_keeps_its_client_when_a_later_one_has_passed_it() {
+        let mut writers = Writers::default();
+        (1..=2).for_each(|number| writers.push((Term(1), number), ReplyTo::Nobody));
+        let found = [2, 2, 1, 2].map(|number| writers.find((Term(1), number)).is_some());
+        assert_eq!(found, [true, true, true, false]);
     }
 }
