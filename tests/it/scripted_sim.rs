@@ -1034,3 +1034,13 @@ fn a_split_loses_no_write_of_a_bundle() {
 fn writes_load_the_parts_of_large_values() {
     on_many_seeds(compaction_scripts::writes_load_the_parts_of_large_values);
 }
+
+#[test]
+fn impatient_writers_starve_no_transaction() {
+    on_many_seeds(map_transactions::impatient_writers_starve_no_transaction);
+}
+
+#[test]
+fn a_starved_transaction_names_its_key() {
+    on_many_seeds(map_transactions::a_starved_transaction_names_its_key);
+}

@@ -28,8 +28,18 @@ const OWN_ID_BYTES: usize = 32;
 /// Its calls behave as those of [`Group`].
 pub struct Handle<M> {
     group: Group,
-    is_urgent: bool,
+    order: Order,
     machine: PhantomData<fn() -> M>,
+}
+
+/// Which earlier calls those of a handle may pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    InTurn,
+    /// Those at a closed [valve](super::valve).
+    PastValve,
+    /// Also those that wait for room.
+    Urgent,
 }
 
 impl<M> Clone for Handle<M> {
@@ -47,12 +57,17 @@ impl<M: Machine> std::fmt::Debug for Handle<M> {
 impl<M: Machine> Handle<M> {
     /// A group that the engine was started with `M` for.
     pub fn new(group: Group) -> Handle<M> {
-        Handle { group, is_urgent: false, machine: PhantomData }
+        Handle { group, order: Order::InTurn, machine: PhantomData }
     }
 
     /// A handle whose calls go before those that wait.
     pub(crate) fn urgent(&self) -> Handle<M> {
-        Handle { is_urgent: true, ..self.clone() }
+        Handle { order: Order::Urgent, ..self.clone() }
+    }
+
+    /// A handle whose commands pass a closed [valve](super::valve).
+    pub(crate) fn past_valve(&self) -> Handle<M> {
+        Handle { order: Order::PastValve, ..self.clone() }
     }
 
     /// The group itself.
@@ -219,11 +234,15 @@ impl<M: Machine> Handle<M> {
             group: self.group.id,
             is_write,
             is_typed: true,
-            is_urgent: self.is_urgent,
+            is_urgent: self.order == Order::Urgent,
             bytes,
             fallback: fallback.clone(),
         };
-        Sent { answer: self.group.link.call(request), fallback }
+        let answer = match self.order {
+            Order::InTurn => self.group.call_in_turn(request),
+            Order::PastValve | Order::Urgent => self.group.link.call(request),
+        };
+        Sent { answer, fallback }
     }
 }
 

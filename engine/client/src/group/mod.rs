@@ -2,6 +2,7 @@
 
 mod events;
 mod handle;
+mod valve;
 
 pub use events::{Event, Events};
 pub use handle::Handle;
@@ -114,7 +115,7 @@ impl Group {
     }
 
     fn call(&self, is_write: bool, bytes: Vec<u8>) -> Completion<CallAnswer> {
-        self.link.call(Sending {
+        self.call_in_turn(Sending {
             group: self.id,
             is_write,
             is_typed: false,

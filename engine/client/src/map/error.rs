@@ -42,6 +42,12 @@ pub enum MapError {
     /// Another caller has changed what a transaction has read. Nothing was changed: run it again.
     #[error("not applied: what the transaction has read has changed since; run it again")]
     Conflict,
+    /// A transaction was given up, since its reads had changed in each run. The last such read begins at this key. Nothing was changed.
+    #[error(
+        "not applied: the transaction had a conflict in each run, last at the key \"{}\"; does its closure write there through another thread or client, or take over 10 s?",
+        front_of(.0)
+    )]
+    Starved(Vec<u8>),
     /// The snapshot of a read is gone. Take a new one, or run the transaction again.
     #[error("the snapshot has expired: {0}")]
     Expired(Expiry),
@@ -103,7 +109,7 @@ impl MapError {
         match self {
             MapError::Write(error) => error.is_retryable(),
             MapError::Read(error) => error.is_retryable(),
-            MapError::Conflict | MapError::Expired(_) => true,
+            MapError::Conflict | MapError::Starved(_) | MapError::Expired(_) => true,
             _ => false,
         }
     }

@@ -86,7 +86,9 @@ impl Map {
             ranges.into_iter().map(|(first, group)| (first, Handle::new(group))).collect();
         ranges.sort_by(|(one, _), (other, _)| one.cmp(other));
         ranges.first_mut().expect("a map has at least one range").0.clear();
-        Map { ranges, queues: Default::default(), poller: Default::default() }
+        // A spread map has no transactions.
+        let poller = if ranges.len() == 1 { Default::default() } else { transaction::Poller::off() };
+        Map { ranges, queues: Default::default(), poller }
     }
 
     fn place(&self, key: &[u8]) -> Result<&Handle<MapMachine>, MapError> {
@@ -133,7 +135,7 @@ impl Map {
         })
     }
 
-    /// Gives a key a value. If that keeps a [transaction](Map::transact) of this program from committing, the answer waits for the
+    /// Gives a key a value. If that keeps a [transaction](Map::transact) from committing, it waits for the
     /// transaction, for at most 10 s. The same holds for deletions, batches and loads.
     pub fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Answer<()> {
         self.change(Batch::new().put(key, value))

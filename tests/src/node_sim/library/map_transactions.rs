@@ -7,7 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use ringraft::map::MapMachine;
 use ringraft::simulation::Tasks;
-use ringraft::{Map, MapError, Reader, Table};
+use ringraft::{Batch, Map, MapError, Reader, Table};
 
 use super::{NODES, Program, Programs, program};
 use crate::checkers::serial::{self, Access, End, Transaction};
@@ -288,6 +288,64 @@ pub fn plain_writes_starve_no_transaction(mut random: Rng, trace: Trace) {
     });
     let is_soon = ended.as_ref().is_ok_and(|took| took.as_secs() < 10);
     require!(is_soon, CHECK, "the transaction has ended with {ended:?}");
+    programs.end();
+}
+
+/// The same with programs that await no answer. Their puts keep their order, and none is lost.
+pub fn impatient_writers_starve_no_transaction(mut random: Rng, trace: Trace) {
+    const WRITTEN: Table<(u8, u64), ()> = Table::new("written");
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let writers = [0, 1].map(|machine| callers(&mut programs, machine, &observed)[0].clone());
+    let (caller, sent) = (writers[0].clone(), Arc::new(Mutex::new(Vec::new())));
+    for (number, writer) in (0..).zip(writers) {
+        let sent = Arc::clone(&sent);
+        writer.tasks.clone().spawn(async move {
+            for count in (0..).take_while(|_| !writer.observed().is_over) {
+                let batch = Batch::new().put(WRITTEN.encode_key(&(number, count)), "");
+                let answer = writer.map.write(if count % 2 == 0 { batch.put("hot", "plain") } else { batch });
+                sent.lock().expect("nothing panics").push((number, answer));
+                writer.pause(20).await;
+            }
+        });
+    }
+    let (ended, revisions) = programs.finish(0, async move {
+        let work = async |tx: &ringraft::Transaction| {
+            tx.put("copy", tx.get("hot").await?.unwrap_or_default());
+            caller.pause(300).await;
+            Ok(())
+        };
+        let (ended, mut revisions) = (caller.map.transact(work).await, [Vec::new(), Vec::new()]);
+        caller.observed().is_over = true;
+        let sent = std::mem::take(&mut *sent.lock().expect("nothing panics"));
+        for (number, answer) in sent {
+            revisions[usize::from(number)].push(answer.await.ok().flatten());
+        }
+        (ended, revisions)
+    });
+    require!(ended.is_ok(), CHECK, "the transaction has ended with {ended:?}");
+    let are_in_order = revisions.iter().all(|own| own[0].is_some() && own.is_sorted());
+    require!(are_in_order, CHECK, "the puts have the revisions {revisions:?}");
+    programs.end();
+}
+
+/// A closure changes what it has read through another program. The error names that key.
+pub fn a_starved_transaction_names_its_key(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
+    let [own, other] = [0, 1].map(|machine| callers(&mut programs, machine, &observed)[0].clone());
+    let ended = Arc::new(Mutex::new(None));
+    let result = Arc::clone(&ended);
+    own.tasks.clone().spawn(async move {
+        let work = async |tx: &ringraft::Transaction| {
+            tx.put("copy", tx.get("hot").await?.unwrap_or_default());
+            own.pause(100).await;
+            other.map.put("hot", "mistake").await
+        };
+        let ended = own.map.transact(work).await;
+        *result.lock().expect("nothing panics") = Some(ended);
+    });
+    programs.pass(60_000_000);
+    let ended = ended.lock().expect("nothing panics").take();
+    require!(ended == Some(Err(MapError::Starved("hot".into()))), CHECK, "it has ended with {ended:?}");
     programs.end();
 }
 

@@ -1,7 +1,7 @@
 //! Slows the plain writes of this process that keep a transaction from committing.
 //!
 //! A reservation cannot refuse them, since they apply in the order of their calls. So their answers wait for the transaction, and
-//! their callers soon pause.
+//! their callers soon pause. If the transaction still loses, the next such write closes the valve of its group.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -19,6 +19,9 @@ use crate::map::command::Commit;
 use crate::map::keys::span_of;
 use crate::map::machine::RESERVATIONS_MAX;
 
+/// After this many losses under a brake, the callers are known not to wait for their answers.
+const LOSSES_BEFORE_VALVE: u32 = 2;
+
 /// A map, the ticket of a transaction, and a serial number.
 type Name = (Identity, u64, usize);
 
@@ -30,6 +33,8 @@ static COUNT: AtomicUsize = AtomicUsize::new(0);
 struct State {
     spans: Vec<Span>,
     until: Duration,
+    /// How often the transaction has lost since the brake was set.
+    losses: u32,
     writers: Vec<Completer<()>>,
 }
 
@@ -53,6 +58,10 @@ impl Brake {
 
     fn with_state<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         work(lock(&ALL).get_mut(&self.0).expect("only its drop removes a brake"))
+    }
+
+    pub(super) fn note_loss(&self) {
+        self.with_state(|state| state.losses += 1);
     }
 
     /// Sets the keys and the end of the brake.
@@ -85,7 +94,7 @@ impl Drop for Brake {
     }
 }
 
-/// What the answer to a plain write must wait for. As with reservations, only the map's oldest brakes count.
+/// Brakes a plain write that is about to be sent, and returns what its answer must wait for. As with reservations, only the map's oldest brakes count.
 #[inline]
 pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFuture<'static, ()>> {
     if COUNT.load(Relaxed) == 0 || mutant!("map.brake_ignored") {
@@ -96,9 +105,20 @@ pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFutu
     let mut oldest = all.range_mut((map, 0, 0)..(map, u64::MAX, 0)).take(RESERVATIONS_MAX);
     let (_, state) = oldest
         .find(|(_, state)| now < state.until && state.spans.iter().any(|span| commit.writes_in(span)))?;
+    let closes_valve = state.losses >= LOSSES_BEFORE_VALVE && !mutant!("map.valve_stays_open");
     let ((writer, released), until) = (completion(), state.until);
+    if state.writers.len() == state.writers.capacity() {
+        state.writers.retain(Completer::is_awaited);
+        state.writers.reserve(state.writers.len());
+    }
     state.writers.push(writer);
-    Some(Box::pin(async move {
+    drop(all);
+    let end = async move {
         select(released, std::pin::pin!(tasks.until(until))).await;
-    }))
+    };
+    if !closes_valve {
+        return Some(Box::pin(end));
+    }
+    group.close_valve(end);
+    None
 }

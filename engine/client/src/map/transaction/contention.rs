@@ -80,7 +80,7 @@ pub(super) struct Contender {
     pub(super) group: Handle<MapMachine>,
     queues: Queues,
     ticket: Option<u64>,
-    /// The key of its first conflict, until it has a place in that queue.
+    /// The key of its last conflict, until its next attempt.
     lost_on: Option<Vec<u8>>,
     place: Option<Place>,
     is_reserved: bool,
@@ -140,7 +140,10 @@ impl Contender {
             }
             self.is_reserved |= matches!(priority, Priority::Reserving(..));
             let (revision, reply) = self.group.write_as(None, &commit).await.map_err(MapError::of_dated)?;
-            self.ticket.get_or_insert(revision);
+            if self.ticket.is_none() && matches!(reply, Reply::Refused(_)) {
+                // All commands from before the transaction have been sent by now.
+                (self.ticket, self.group) = (Some(revision), self.group.past_valve());
+            }
             match reply {
                 Reply::Held(true) => {
                     self.is_reserved &= priority == Priority::Ticket(0);
@@ -150,7 +153,7 @@ impl Contender {
                 Reply::Refused(Refusal::NoSum(key, cause)) => return Err(MapError::of_sum(&key, cause)),
                 Reply::Refused(Refusal::Conflict(key)) => {
                     self.review_brake(&commit, &key, reserved);
-                    self.lost_on = self.place.is_none().then(|| key.into_vec());
+                    self.lost_on = Some(key.into_vec());
                     return Err(MapError::Conflict);
                 }
                 Reply::Refused(Refusal::Reserved) => {}
@@ -171,6 +174,7 @@ impl Contender {
             // A clock that stands still would never end the wait of a writer.
             Some(Clause::Reads(reads, Priority::Reserving(ticket, _))) if tasks.has_running_clock() => {
                 if !self.brake.as_ref().is_some_and(|brake| brake.has_run_out(tasks.now())) {
+                    self.brake.iter().for_each(Brake::note_loss);
                     self.brake.get_or_insert_with(|| Brake::new(group, *ticket)).extend(
                         spans_of(reads),
                         lost_on,
@@ -188,12 +192,14 @@ impl Contender {
         let is_late = self.attempts >= ATTEMPTS_MIN && tasks.now() >= self.began[0] + REPEATED_FOR
             || self.attempts >= ATTEMPTS_MAX;
         if is_late || !matches!(error, MapError::Conflict | MapError::Expired(_)) {
-            return Err(error);
+            return Err(self.lost_on.take().map_or(error, MapError::Starved));
         }
         if self.attempts == 1 {
             self.began[0] = tasks.now();
         }
-        if let Some((place, before)) = self.lost_on.take().map(|key| self.queues.join(key)) {
+        if let Some((place, before)) =
+            self.lost_on.take().filter(|_| self.place.is_none()).map(|key| self.queues.join(key))
+        {
             self.place = Some(place);
             // The one before may wait for something that this one's caller has.
             select(OptionFuture::from(before), pin!(tasks.until(tasks.now() + RESERVED_MAX))).await;

@@ -42,7 +42,7 @@ impl Map {
     /// [`MapError::InTransaction`], and so does the transaction.
     ///
     /// # Errors
-    /// That of `work` or of the commit. [`MapError::Conflict`] only after 30 s and eight runs in which other writes kept changing
+    /// That of `work` or of the commit. [`MapError::Starved`] after 30 s and eight runs in which other writes kept changing
     /// what it reads.
     pub async fn transact<T>(
         &self,

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,7 +28,14 @@ const SPARED_FOR: Duration = Duration::from_secs(4);
 
 /// The poller of one map and its clones.
 #[derive(Clone, Debug, Default)]
-pub(in crate::map) struct Poller(Arc<Mutex<State>>);
+pub(in crate::map) struct Poller(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// Further writes tell nothing new until the next poll is due, so they need no lock and no clock.
+    ignores_writes: AtomicBool,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -58,20 +67,38 @@ impl State {
 }
 
 impl Poller {
+    /// A poller that never polls.
+    pub(in crate::map) fn off() -> Poller {
+        Poller(Arc::new(Shared { ignores_writes: true.into(), ..Shared::default() }))
+    }
+
     /// Notes a plain write, and starts to poll in the background if that is due.
+    #[inline]
     pub(in crate::map) fn note_write(&self, map: &Handle<MapMachine>) {
-        let tasks = map.group().tasks();
-        if !tasks.has_running_clock() || mutant!("map.reservation_not_polled") {
-            return;
+        if !self.0.ignores_writes.load(Relaxed) {
+            self.review(map);
         }
-        let (now, mut state) = (tasks.now(), lock(&self.0));
+    }
+
+    #[cold]
+    fn review(&self, map: &Handle<MapMachine>) {
+        let tasks = map.group().tasks();
+        let (now, mut state) = (tasks.now(), lock(&self.0.state));
+        self.0.ignores_writes.store(!matches!(state.phase, Phase::Unused), Relaxed);
         match state.phase {
             Phase::Unused => state.phase = Phase::Resting { until: state.next_poll(now) },
-            Phase::Resting { until } if now < until => {}
+            _ if !tasks.has_running_clock() || mutant!("map.reservation_not_polled") => {}
+            Phase::Resting { until } if now < until => {
+                let (own, clock) = (self.clone(), tasks.clone());
+                tasks.spawn(async move {
+                    clock.until(until).await;
+                    own.0.ignores_writes.store(false, Relaxed);
+                });
+            }
             Phase::Resting { .. } => {
                 state.phase = Phase::Polling { written_at: now };
                 drop(state);
-                tasks.spawn(self.clone().poll(map.clone()));
+                tasks.spawn(self.clone().poll(map.past_valve()));
             }
             Phase::Polling { .. } => state.phase = Phase::Polling { written_at: now },
         }
@@ -85,8 +112,14 @@ impl Poller {
             let (all, now) = (reservations(&map).await, tasks.now());
             let ended = Vec::from_iter(brakes.keys().copied().filter(|ticket| !all.contains_key(ticket)));
             brakes.retain(|ticket, _| all.contains_key(ticket));
+            // Each refusal renews a reservation.
+            brakes
+                .iter()
+                .filter(|(ticket, _)| all.get(ticket) != last.get(ticket))
+                .for_each(|(_, brake)| Brake::note_loss(brake));
             let next_poll = {
-                let mut state = lock(&self.0);
+                let mut state = lock(&self.0.state);
+                self.0.ignores_writes.store(false, Relaxed);
                 state.spared.retain(|_, ended_at| now < *ended_at + SPARED_FOR);
                 state.spared.extend(ended.into_iter().map(|ticket| (ticket, now)));
                 if all.keys().ne(last.keys()) {
