@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use node::app::bundle::Bundle;
-use node::app::rounds::{RoundBundle, Share};
+use node::app::rounds::{Job, RoundBundle, Share};
 use node::app::{Ahead, App, Cost, Intake, PREFETCHED_MAX, Pass};
 use raft::{EntryId, Index, Term};
 use ringraft::Level;
@@ -112,7 +112,7 @@ fn round_of(numbers: impl Iterator<Item = u32>) -> Arc<[RoundBundle]> {
     }
     Arc::from([RoundBundle {
         bytes: Bundle::into_logged(Bundle::encode(ROUND, &sections)),
-        is_awaited: true,
+        job: Job::Answer,
     }])
 }
 
@@ -124,7 +124,7 @@ fn rounds(criterion: &mut Criterion) {
     let [(to_worker, shares), (to_owner, results)] = [(); 2].map(|()| mpsc::channel::<Box<dyn Share>>());
     std::thread::spawn(move || {
         shares.iter().try_for_each(|mut share| {
-            share.run();
+            share.run(&Default::default());
             to_owner.send(share)
         })
     });
@@ -139,7 +139,7 @@ fn rounds(criterion: &mut Criterion) {
                 let mut shares = machine.fork(round, ranges).expect("nothing is locked");
                 if let Some(second) = shares.pop() {
                     to_worker.send(second).expect("the worker runs");
-                    shares[0].run();
+                    shares[0].run(&Default::default());
                     shares.extend(results.recv());
                 }
                 machine.take_back(shares);

@@ -1044,3 +1044,13 @@ fn impatient_writers_starve_no_transaction() {
 fn a_starved_transaction_names_its_key() {
     on_many_seeds(map_transactions::a_starved_transaction_names_its_key);
 }
+
+#[test]
+fn unfit_scripts_leave_their_bundles() {
+    on_many_seeds(bundle_scripts::unfit_scripts_leave_their_bundles);
+}
+
+#[test]
+fn bundled_scripts_outlast_their_leader() {
+    on_many_seeds(bundle_scripts::bundled_scripts_outlast_their_leader);
+}

@@ -158,3 +158,46 @@ pub fn a_split_loses_no_write_of_a_bundle(mut random: Rng, trace: Trace) {
     claim_reply(&mut script, 0, "INCRBY {d}count 0", &Value::Integer(count));
     script.end();
 }
+
+/// A script that leaves its partition, draws a number or publishes runs alone, and takes effect once.
+pub fn unfit_scripts_leave_their_bundles(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    let members = Vec::from_iter((0..100).map(|number| format!("m{number}"))).join(" ");
+    script.pipeline(0, &["a", "b"].map(|set| format!("SADD {set} {members}")));
+    for (machine, count) in [(0, 1), (1, 2), (0, 3)] {
+        let stray = "EVAL \"redis.call('INCR',KEYS[1]) return redis.call('INCR','far')\" 1 near";
+        claim_reply(&mut script, machine, stray, &Value::Integer(count));
+        claim_reply(&mut script, machine, "INCRBY near 0", &Value::Integer(count));
+        script.pipeline(0, &vec!["SPOP a".to_owned(); 5]);
+        let popped = script.ask_at_once(machine, "EVAL \"return redis.call('SPOP',KEYS[1])\" 1 b");
+        let member = popped.and_then(|member| member.text()).unwrap_or_default();
+        claim_reply(&mut script, 0, &format!("SISMEMBER b {member}"), &Value::Integer(0));
+    }
+    script.send(1, &["SUBSCRIBE news".to_owned()]);
+    script.pass(500 * MS);
+    script.send_aside(0, "EVAL \"redis.call('PUBLISH','news','hello')\" 1 near");
+    let count = script.replies(2).len();
+    script.claim(count == 2, "the script's message is lost");
+    script.end();
+}
+
+/// The leader dies at some point of a follower's bundle of scripts. Each script takes effect once, and gets its own reply.
+pub fn bundled_scripts_outlast_their_leader(mut random: Rng, trace: Trace) {
+    let mut script = begin(&mut random, trace);
+    let lines = Vec::from_iter(
+        (0..12).map(|number| format!("EVAL \"return 10*redis.call('INCR',KEYS[1])\" 1 c{}", number / 2)),
+    );
+    runtime::probe::take_marks();
+    let began_us = script.now_us();
+    let mut replies = script.pipeline(1, &lines);
+    let took_us = script.now_us() - began_us;
+    script.claim(runtime::probe::take_marks().contains_key("round.decides"), "no round has decided");
+    script.send(1, &lines);
+    script.pass(random.u64(..=took_us));
+    script.restart(0);
+    replies.extend(script.replies(lines.len()));
+    replies.extend(script.pipeline(1, &lines));
+    let expected = (0..36).map(|place| Value::Integer(10 * (place / 12 * 2 + place % 2 + 1)));
+    script.claim(expected.eq(replies.iter().cloned()), &format!("the scripts give {replies:?}"));
+    script.end();
+}

@@ -156,6 +156,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("shards.of_peer", Reached::ByMovingSeeds),
     ("bundle.expires", Reached::ByBundledSeeds),
     ("bundle.returned", Reached::ByBundledSeeds),
+    ("round.decides", Reached::ByBundledSeeds),
     ("round.forked", Reached::ByBundledSeeds),
     ("round.needs_blocks", Reached::ByBundledSeeds),
     ("round.partition_stopped", Reached::ByBundledSeeds),

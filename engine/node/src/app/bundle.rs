@@ -10,6 +10,8 @@
 //! | the rest | the sections, which only the application reads |
 //!
 //! Numbers are little-endian. A bundle takes effect as if its sections ran one after the other.
+//!
+//! A bundle with scripts has the form of a logged one, but is sent to be decided. The log gets another bundle with its writes.
 
 use std::ops::Range;
 
@@ -20,6 +22,12 @@ use crate::base::serial::Serial;
 const LOGGED: u8 = 20;
 const READING: u8 = 81;
 const TIME: Range<usize> = 1..9;
+
+/// A script counts as this many commands, where that says whether bundles and workers pay off.
+pub const SCRIPT_WEIGHT: usize = 4;
+
+/// The longest answer to a decided bundle that outlasts its leader.
+pub const DECIDED_ANSWER_BYTES_MAX: usize = crate::request::origin::ANSWER_BYTES_MAX - 64;
 
 /// An encoded bundle.
 #[derive(Clone, Copy, Debug)]
@@ -98,12 +106,13 @@ impl<'b> Bundle<'b> {
         bundle
     }
 
-    /// Writes the time into a request, and returns whether that is a bundle.
+    /// Writes the time into a request, and returns whether that is a bundle. The result of a decision keeps its time.
     pub fn stamp(request: &mut [u8], unix_ms: u64) -> bool {
-        Bundle::decode(request)
-            .is_some()
-            .then(|| request[TIME].copy_from_slice(&unix_ms.to_le_bytes()))
-            .is_some()
+        let Some(bundle) = Bundle::decode(request) else { return false };
+        if !bundle.is_logged || bundle.time_ms == 0 {
+            request[TIME].copy_from_slice(&unix_ms.to_le_bytes());
+        }
+        true
     }
 
     /// The sections of some partitions. One with wrong bounds is empty.

@@ -35,7 +35,7 @@ reasons! {
     FewConnections = 6, "few_connections", "fewer than 8 connections are busy";
     LightLoad = 7, "light_load", "one core keeps up with the load";
     NoCores = 8, "no_free_core", "no other core has room, for example because the clients run on this machine";
-    Commands = 9, "commands", "the connections send scripts, blocking commands, commands such as `RENAME` with several keys, or writes such as `GETDEL` and `LTRIM` whose cost depends on the value";
+    Commands = 9, "commands", "the connections send functions, scripts that are slow or go beyond one hash tag, blocking commands, commands such as `RENAME` with several keys, or writes such as `GETDEL` and `LTRIM` whose cost depends on the value";
     LargeValues = 10, "large_values", "commands or replies exceed 16 KiB";
     ColdData = 11, "cold_data", "the keys are read from the disk";
     Locks = 12, "slot_move", "slots are moving";

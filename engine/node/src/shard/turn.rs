@@ -17,7 +17,7 @@ use super::pacer::Pacer;
 use super::settings::ShardSettings;
 use super::workers::Workers;
 use crate::app::Valid;
-use crate::app::rounds::Share;
+use crate::app::rounds::{Share, WorkerCache};
 use crate::base::fatal::Fatal;
 use crate::base::health::Health;
 use crate::base::io::Action;
@@ -51,6 +51,7 @@ pub(crate) struct Turn {
     pub(super) workers: Workers,
     /// The shares that this shard runs, for its own rounds or for others.
     pub(super) shares: Vec<RunningShare>,
+    worker_cache: Rc<WorkerCache>,
     clock: Clock,
     /// The time that state machines have worked since the last review.
     machine_us: u64,
@@ -86,6 +87,7 @@ impl Turn {
             pulse: Pulse::new(move || Duration::from_micros(pulse_clock().0), settings.units_per_look),
             workers: Workers::new(&settings),
             shares: Vec::new(),
+            worker_cache: Rc::default(),
             shard: settings.shard,
             directory: Arc::clone(&settings.directory),
             settings,
@@ -106,9 +108,10 @@ impl Turn {
     /// Has a shard run a share.
     pub(super) fn send_share(&mut self, worker: u16, id: ShareId, mut share: Box<dyn Share>) {
         if worker == self.shard {
+            let cache = Rc::clone(&self.worker_cache);
             self.shares.push((
                 id,
-                self.pulse.task(move || snapshot::caught(|| share.run()).map(|()| share)),
+                self.pulse.task(move || snapshot::caught(|| share.run(&cache)).map(|()| share)),
                 Duration::ZERO,
             ));
         } else {

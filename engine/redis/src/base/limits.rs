@@ -86,6 +86,11 @@ impl Limits {
         Limits { reply_bytes, memory_bytes: share.max(MEMORY_BYTES_MIN) }
     }
 
+    /// The limits of one of the `workers` of a round, which share the memory of four shards.
+    pub fn of_worker(of_node: Limits, workers: usize) -> Limits {
+        Limits { memory_bytes: of_node.memory_bytes / workers.div_ceil(4) as u64, ..of_node }
+    }
+
     /// The length from which XREAD and XREADGROUP give no further new entry: about 8 MiB under the released rules.
     pub(crate) const fn backlog_bytes(self) -> usize {
         self.reply_bytes.saturating_sub(BEYOND_BACKLOG_BYTES)

@@ -4,6 +4,7 @@ use net::resp::{parse_integer, reply};
 
 use super::operation::Operations;
 use super::screen::is_light;
+use crate::base::pack::put_number;
 use crate::entry::command::{Call, Command, List};
 use crate::spec::{Cost, Registry};
 
@@ -146,4 +147,37 @@ fn cut_by_keys(command: &Command<'_>, take: &mut dyn FnMut(&Command<'_>, &[u8]))
         }
         _ => return None,
     })
+}
+
+/// Appends a piece to a [pack](crate::pack), and returns its length.
+#[inline]
+pub fn put(pack: &mut Vec<u8>, piece: &Command<'_>) -> usize {
+    let bytes = piece.encoded_bytes();
+    put_number(pack, bytes as u64);
+    let start = pack.len();
+    pack.resize(start + bytes, 0);
+    piece.encode(&mut pack[start..]);
+    bytes
+}
+
+/// The call of a request that is one EVAL or EVALSHA. Functions are no pieces, because a library may keep state in its Lua.
+pub(super) fn script_call<'a>(request: &Command<'a>) -> Option<Call<'a>> {
+    let call = match request {
+        Command::Run(call) => call.clone(),
+        Command::Restricted { command, .. } => match Command::decode(command) {
+            Ok(Command::Run(call)) => call,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Registry::operation(call.number)?.name.starts_with("eval").then_some(call)
+}
+
+/// The partition of such a request, if the keys that it declares all lie in one.
+pub fn script_partition(request: &Command<'_>, of_key: impl Fn(&[u8]) -> usize) -> Option<usize> {
+    let call = script_call(request)?;
+    let mut args = call.args.iter();
+    let count = usize::try_from(parse_integer(args.nth(1)?)?).ok()?;
+    let mut partitions = args.take(count).map(of_key);
+    partitions.next().filter(|first| partitions.all(|other| other == *first))
 }

@@ -92,7 +92,7 @@ impl App for Kv {
             Matter::Commands { commands, are_forwarded, may_span, group, term, proposed } => {
                 self.group.locking.borrow_mut().may_span = may_span;
                 self.group.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
-                self.decide_commands(unix_ms, commands)
+                self.decide_commands((unix_ms, are_forwarded), commands)
             }
             Matter::Due(request) => self
                 .due_before(unix_ms, request)
@@ -470,18 +470,30 @@ impl Kv {
         }
     }
 
-    fn decide_commands(&self, unix_ms: u64, commands: &mut dyn Iterator<Item = &[u8]>) -> Vec<Decided> {
+    fn decide_commands(
+        &self,
+        (unix_ms, are_forwarded): (u64, bool),
+        commands: &mut dyn Iterator<Item = &[u8]>,
+    ) -> Vec<Decided> {
         let mut decider = std::mem::take(&mut *self.group.decider.borrow_mut());
         decider.tuning = self.tuning;
         self.limits.set(self.tuning.limits);
         let first = commands.next();
+        if first.and_then(Bundle::logged).is_some() {
+            let bundles = Vec::from_iter(first.into_iter().chain(commands).map_while(Bundle::logged));
+            let decided = self.decide_bundles(&mut decider, (unix_ms, are_forwarded), &bundles);
+            *self.group.decider.borrow_mut() = decider;
+            return decided;
+        }
         let decided = match first.and_then(staged_id) {
             Some(id) => self.decide_staged(&mut decider, unix_ms, id),
             // An earlier command of its round could close a request's stage.
             None => decider.decide_within(
                 (self, self.reach()),
                 unix_ms,
-                &mut first.into_iter().chain(commands.take_while(|next| staged_id(next).is_none())),
+                &mut first.into_iter().chain(
+                    commands.take_while(|next| staged_id(next).is_none() && Bundle::logged(next).is_none()),
+                ),
             ),
         };
         *self.group.decider.borrow_mut() = decider;

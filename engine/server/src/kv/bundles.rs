@@ -85,7 +85,12 @@ impl Kv {
     fn read_piece(&self, read: &Command<'_>, reply_bytes: usize, out: &mut Vec<u8>) {
         self.last_found.set(None);
         self.read_within(Limits { reply_bytes, ..self.tuning.limits }, read, out);
-        // The client's node counts these by their replies.
+        self.count_read(read);
+    }
+
+    /// Counts the lookup of a read, unless the client's node does so by its reply.
+    #[inline]
+    pub(super) fn count_read(&self, read: &Command<'_>) {
         if !matches!(read, Command::Get { .. } | Command::MGet { .. }) {
             self.count_lookup();
         }

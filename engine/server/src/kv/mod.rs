@@ -8,6 +8,7 @@ mod bundles;
 mod counting;
 mod counts;
 mod databases;
+mod decided_bundles;
 mod drawing;
 pub mod entry;
 mod eviction;

@@ -10,6 +10,8 @@ use node::base::serial::Serial;
 use redis::pack::Pack;
 use snapshot::PARTITIONS;
 
+use super::decided_bundles::Draft;
+
 /// The longest command that is bundled, and the longest reply that a worker gives to a read.
 pub(crate) const SHORT_BYTES_MAX: usize = node::shard::answers::SPECULATIVE_BYTES_MAX;
 
@@ -132,6 +134,8 @@ pub(super) struct Round {
     pub(super) outputs: Vec<Output>,
     /// The bundle that waits for blocks.
     pub(super) interrupted: Option<Progress>,
+    /// What the workers of a deciding round have made.
+    pub(super) drafts: Vec<Draft>,
 }
 
 impl Round {

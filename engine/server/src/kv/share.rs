@@ -10,17 +10,18 @@ use std::sync::Arc;
 
 use foldhash::HashSet;
 use node::app::bundle::Bundle;
-use node::app::rounds::{RoundBundle, Share, Shares};
+use node::app::rounds::{Job, RoundBundle, Share, Shares, WorkerCache};
 use node::app::{PREFETCHED_MAX, Pass};
 use node::base::serial::Serial;
 use redis::notice::{Notice, Tuning};
-use redis::{Keyspace, Position};
+use redis::{Decider, Keyspace, Limits, Position, StoredScripts};
 use snapshot::{Attempts, Loan, Lookups, NotYet, PARTITIONS};
 
 use super::bundles::{Piece, is_long, refuse};
 use super::counting::Counting;
 use super::counts::Counts;
 use super::databases::{Databases, Excerpt};
+use super::decided_bundles::Draft;
 use super::entry::map_key;
 use super::eviction::Eviction;
 use super::machine::{Kv, Statistics};
@@ -39,6 +40,8 @@ struct KvShare {
     guarded: Arc<HashSet<Position>>,
     tuning: Tuning,
     seed: u64,
+    /// The stored scripts, in a round that decides.
+    scripts: Option<StoredScripts>,
 
     loan: Loan,
     counts: Counts,
@@ -50,6 +53,7 @@ struct KvShare {
     notices: Vec<Notice>,
     discarded: Vec<u64>,
     output: Output,
+    draft: Option<Draft>,
 }
 
 impl Kv {
@@ -60,12 +64,15 @@ impl Kv {
         ranges: &[Range<usize>],
     ) -> Result<Shares, Serial> {
         assert!(!self.group.round.get_mut().is_under_way(), "rounds follow each other");
-        self.group.round.get_mut().awaited.extend(bundles.iter().map(|bundle| bundle.is_awaited));
+        let decides = matches!(bundles[0].job, Job::Decide { .. });
+        if !decides {
+            self.group.round.get_mut().awaited.extend(bundles.iter().map(|bundle| bundle.job == Job::Answer));
+        }
         if self.slots() != (0..redis::SLOT_COUNT) || self.group.export.get_mut().is_some() {
             return Err(Serial::Locks);
         }
         let mut guarded = HashSet::default();
-        if !ranges.is_empty() && Bundle::logged(&bundles[0].bytes).is_some() {
+        if !ranges.is_empty() && !decides && Bundle::logged(&bundles[0].bytes).is_some() {
             self.databases.divide_counter();
             let watched =
                 self.group.watches.get_mut().names().filter(|_| !runtime::mutant!("round.passes_watch"));
@@ -85,6 +92,7 @@ impl Kv {
                 guarded: Arc::clone(&guarded),
                 tuning: self.tuning,
                 seed: self.random() >> 1,
+                scripts: decides.then(|| self.databases.scripts.clone()),
                 loan: self.store.lend(partitions.clone()),
                 counts: self.counts.lend(partitions),
                 counting: self.counting.lend(partitions),
@@ -94,9 +102,18 @@ impl Kv {
                 notices: Vec::new(),
                 discarded: Vec::new(),
                 output: Output::default(),
+                draft: None,
             })
         };
         Ok(ranges.iter().map(share).collect())
+    }
+
+    /// Whether some partitions have the parts of a key, if that has any.
+    pub(super) fn has_parts_in(&self, partitions: &Range<usize>, position: Position, key: &[u8]) -> bool {
+        let id = if self.databases.drawn > 0 { self.owned(&map_key(position, key)).id } else { 0 };
+        id == 0
+            || partitions.contains(&(usize::from(id.to_le_bytes()[0]) % PARTITIONS))
+            || runtime::mutant!("round.overlooks_parts")
     }
 
     /// See [`App::take_back`](node::app::App::take_back).
@@ -119,14 +136,17 @@ impl Kv {
             *self.statistics.misses.get_mut() += share.statistics.misses.get();
             self.notices.extend(share.notices);
             discarded.extend(share.discarded);
-            self.group.round.get_mut().outputs.push(share.output);
+            match share.draft {
+                Some(draft) => self.group.round.get_mut().drafts.push(draft),
+                None => self.group.round.get_mut().outputs.push(share.output),
+            }
         }
         discarded.into_iter().for_each(|id| self.discard_later(id));
     }
 }
 
 impl Share for KvShare {
-    fn run(&mut self) {
+    fn run(&mut self, cache: &WorkerCache) {
         let (store, lookups) = self.loan.open();
         let mut kv = Kv::of_store(store, std::mem::replace(&mut self.counts, Counts::new(0..0)));
         (kv.counting, kv.eviction, kv.databases) = (
@@ -135,7 +155,13 @@ impl Share for KvShare {
             Databases::of_excerpt(self.databases.clone()),
         );
         (kv.tuning, kv.random, kv.discarded) = (self.tuning, self.seed.into(), Some(Vec::new()));
-        self.output = self.run_bundles(&mut kv, &lookups);
+        match self.bundles[0].job {
+            Job::Decide { are_forwarded } => {
+                kv.databases.scripts = self.scripts.take().unwrap_or_default();
+                self.draft = Some(self.decide_bundles(&kv, &lookups, are_forwarded, cache));
+            }
+            Job::Apply | Job::Answer => self.output = self.run_bundles(&mut kv, &lookups),
+        }
         self.loan.close(&mut kv.store, MOVED_PER_WRITE * usize::try_from(kv.eviction.writes).unwrap_or(0));
         (self.counts, self.counting, self.eviction, self.databases) =
             (kv.counts, kv.counting, kv.eviction, kv.databases.excerpt());
@@ -152,9 +178,28 @@ impl Share for KvShare {
 }
 
 impl KvShare {
+    fn decide_bundles(&self, kv: &Kv, lookups: &Lookups, are_forwarded: bool, cache: &WorkerCache) -> Draft {
+        let mut decider: Box<Decider> =
+            cache.take().and_then(|kept| kept.downcast().ok()).unwrap_or_default();
+        decider.tuning = self.tuning;
+        kv.limits.set(Limits::of_worker(self.tuning.limits, PARTITIONS / self.partitions.len()));
+        let bundles = Vec::from_iter(self.bundles.iter().filter_map(|bundle| Bundle::decode(&bundle.bytes)));
+        // A panic drops the decider. It has changed no key, so the group goes on.
+        let decide = move || {
+            let draft =
+                kv.draft(&mut decider, (bundles[0].time_ms, are_forwarded), &bundles, &self.partitions);
+            cache.set(Some(decider));
+            draft
+        };
+        match lookups.probe(1, || snapshot::caught(decide).ok()) {
+            Ok(draft) => draft.unwrap_or_else(|| Draft::returned(Serial::Commands)),
+            Err(NotYet) => Draft::returned(Serial::ColdData),
+        }
+    }
+
     fn run_bundles(&self, kv: &mut Kv, lookups: &Lookups) -> Output {
         let (mut output, mut stops, mut own) = (Output::default(), [None; PARTITIONS], Vec::new());
-        for (number, RoundBundle { bytes, is_awaited }) in self.bundles.iter().enumerate() {
+        for (number, RoundBundle { bytes, job }) in self.bundles.iter().enumerate() {
             let bundle = Bundle::decode(bytes).expect("a round has only bundles");
             kv.advance(if bundle.is_logged { bundle.time_ms } else { 0 });
             own.clear();
@@ -163,8 +208,9 @@ impl KvShare {
                 kv.store.release_blocks();
                 kv.prefetch_for(&mut some.iter().map(|(_, piece)| *piece));
                 for &piece @ (partition, _) in some {
-                    let run =
-                        |out: &mut Vec<u8>| self.run_one(kv, lookups, (&bundle, *is_awaited), piece, out);
+                    let run = |out: &mut Vec<u8>| {
+                        self.run_one(kv, lookups, (&bundle, *job == Job::Answer), piece, out)
+                    };
                     if let Some(reason) =
                         stops[partition].or_else(|| put_reply(&mut output.replies, run).err())
                     {
@@ -235,15 +281,9 @@ impl KvShare {
 
     /// Makes sure that this worker has the parts of a piece's key, if that has any.
     fn check_parts(&self, kv: &Kv, piece: &Piece<'_>) -> Result<(), Serial> {
-        match kv.store.resident_only(|| kv.owned(&map_key(piece.position, piece.key)).id) {
-            Ok(id)
-                if id == 0
-                    || self.partitions.contains(&(usize::from(id.to_le_bytes()[0]) % PARTITIONS))
-                    || runtime::mutant!("round.overlooks_parts") =>
-            {
-                Ok(())
-            }
-            Ok(_) => Err(Serial::ForeignParts),
+        match kv.store.resident_only(|| kv.has_parts_in(&self.partitions, piece.position, piece.key)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Serial::ForeignParts),
             Err(_) => Err(Serial::ColdData),
         }
     }

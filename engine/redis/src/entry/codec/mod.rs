@@ -254,8 +254,12 @@ impl<'r> Calls<'r> {
         Some(Command::Limited { reply_bytes, is_muted: true, command }.to_vec())
     }
 
+    pub(crate) fn at(&self, time_ms: u64) -> Batch<'_> {
+        Batch { time_ms, len: self.len, bytes: &self.splice.own }
+    }
+
     fn command(&self, time_ms: u64) -> Option<Command<'_>> {
-        (self.len > 0).then_some(Command::Batch(Batch { time_ms, len: self.len, bytes: &self.splice.own }))
+        (self.len > 0).then_some(Command::Batch(self.at(time_ms)))
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod borrowed;
 mod caller;
+mod pieces;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -34,6 +35,7 @@ use crate::exec::users::User;
 use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute, execute_call};
 use crate::spec::{Mark, Registry};
 pub(crate) use caller::{Caller, NOT_ALLOWED};
+pub use pieces::{PieceDecider, Traces};
 
 /// After this time a leader proposes what it has decided, before it decides more.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
 //! While connections are spread, a shard sends the requests of a turn as two [bundles](node::app::bundle): one for the connections
-//! that only read, and a logged one for the others.
+//! that only read, and a logged one for the others. While scripts are frequent, the leader decides that one.
 //!
 //! A connection joins with all its open requests or with none, and sends nothing more until they are answered. So a bundle can be
 //! retried or taken apart without a rule of order.
@@ -17,16 +17,26 @@ use node::base::level::BUNDLES;
 use node::base::serial::Serial;
 use node::options::Rounds;
 use node::request::{Class, Encode, Kind, Outcome, Purpose, ReplyTo, Request, RequestHead, Ticket};
+use raft::Time;
 use redis::{ClusterView, Command, pieces};
 
 use super::Clients;
 use super::bodies::{RequestBody, Requests};
 use crate::kv::round::SHORT_BYTES_MAX;
-use packing::{Packed, Packer};
-use policy::Policy;
+use packing::{Packed, Packer, partition_of_script};
+use policy::{Policy, Scripts};
 
 /// The most pieces of one connection in a bundle.
 const PIECES_MAX: usize = 4096;
+
+/// The requests of a connection that fit a bundle.
+#[derive(Clone, Copy)]
+struct Fit {
+    /// The index of the connection.
+    index: usize,
+    pieces: usize,
+    scripts: usize,
+}
 
 /// The bundles of a shard.
 #[derive(Default)]
@@ -35,6 +45,8 @@ pub(super) struct Bundling {
     /// What in the node or the cluster rules bundles out, as of the last review, and the requests since then.
     obstacle: Option<(Serial, usize)>,
     policy: Policy,
+    /// What becomes of scripts in this turn.
+    scripts: Scripts,
     /// For the connections that only read, and for the others.
     packers: [Packer; 2],
     open: BTreeMap<u64, Packed>,
@@ -64,12 +76,19 @@ impl Bundling {
             .for_each(|packed| self.send(packed, is_logged));
     }
 
-    fn send(&mut self, packed: Packed, is_logged: bool) {
+    fn send(&mut self, mut packed: Packed, is_logged: bool) {
         self.count += 1;
         let (socket, bytes) =
             (packed.tickets().next().expect("a bundle has requests").socket, packed.request.bytes.clone());
         let (kind, class, bytes) = if is_logged {
-            (Kind::Write, Class::PlainWrite, Bundle::into_logged(bytes))
+            // A plain entry between two bundles of scripts would make the second wait for its commit.
+            let is_decided =
+                packed.has_scripts() || self.scripts == Scripts::Bundled && self.rounds != Rounds::Always;
+            (
+                if is_decided { Kind::Decide } else { Kind::Write },
+                Class::PlainWrite,
+                Bundle::into_logged(bytes),
+            )
         } else {
             (Kind::Read, Class::IndependentRead, bytes)
         };
@@ -77,19 +96,22 @@ impl Bundling {
             class,
             ..Ticket::new(socket, self.count, Purpose::Bundle(packed.connections()))
         });
-        self.ready.push(Request { head: RequestHead { kind, reply_to, ..packed.request.head }, bytes });
+        packed.request.head.kind = kind;
+        self.ready.push(Request { head: RequestHead { reply_to, ..packed.request.head }, bytes });
         self.open.insert(self.count, packed);
     }
 }
 
-/// Calls `take` with a request's command, unless that is encoded and no transaction.
+/// Calls `take` with a request's command, unless that is encoded and neither a transaction nor a script.
 #[inline]
 fn with_command<R>(body: &RequestBody<'_>, take: impl FnOnce(&Command<'_>) -> R) -> Option<R> {
     let decoded;
     Some(take(match body {
         RequestBody::Command(command) => command,
         RequestBody::Owned(bytes) => {
-            decoded = Command::decode(bytes).ok().filter(|command| matches!(command, Command::Batch(_)))?;
+            decoded = Command::decode(bytes).ok().filter(|command| {
+                matches!(command, Command::Batch(_) | Command::Run(_) | Command::Restricted { .. })
+            })?;
             &decoded
         }
     }))
@@ -122,13 +144,24 @@ impl Clients {
             .policy
             .objection(self.connections.now)
             .filter(|_| self.bundling.rounds != Rounds::Always));
+        self.bundling.scripts = match self.bundling.rounds {
+            Rounds::Always => Scripts::Bundled,
+            _ => self.bundling.policy.scripts(self.connections.now),
+        };
         let socket_of = |head: &RequestHead| head.reply_to.ticket().map(|ticket| ticket.socket);
         let (mut stays, before) = (Vec::with_capacity(requests.len()), self.bundling.count);
         for run in requests.chunk_by(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
-            let fit = self.check_run(run);
-            self.bundling.policy.note(run.len(), fit.map(|(_, pieces)| pieces));
+            let Bundling { scripts, .. } = self.bundling;
+            let mut fit = self.check_run(run);
+            self.bundling.policy.note(run.len(), fit.map(|fit| fit.pieces));
+            if let Ok(Fit { scripts: count @ 1.., .. }) = fit {
+                self.bundling.policy.note_scripts(run.len(), count);
+                if let Scripts::Alone(reason) = scripts {
+                    fit = Err(reason);
+                }
+            }
             let is_packed = match objection.map_or(fit, Err) {
-                Ok((index, _)) => self.pack_run(index, run),
+                Ok(Fit { index, .. }) => self.pack_run(index, run),
                 Err(reason) => {
                     self.directory.shard(self.shard).serial.add(reason, run.len());
                     false
@@ -143,10 +176,11 @@ impl Clients {
         self.connections.metrics().bundles_total.add(self.bundling.count - before);
     }
 
-    /// The index of the connection whose newest requests these are, and their pieces, if they fit a bundle.
-    fn check_run(&self, run: &[(RequestHead, RequestBody<'_>)]) -> Result<(usize, usize), Serial> {
+    /// Checks that these are the newest requests of a connection, and that they fit a bundle.
+    fn check_run(&self, run: &[(RequestHead, RequestBody<'_>)]) -> Result<Fit, Serial> {
         let last = run[run.len() - 1].0.reply_to.ticket().ok_or(Serial::Commands)?;
-        let (index, mut count) = (self.connections.find(last.socket).ok_or(Serial::Commands)?, 0);
+        let (index, mut count, mut scripts) =
+            (self.connections.find(last.socket).ok_or(Serial::Commands)?, 0, 0);
         let client = &self.connections[index];
         if last.is_ordered
             || client.replies.next().checked_sub(1) != Some(last.reply)
@@ -159,16 +193,18 @@ impl Clients {
             if body.encoded_bytes() > SHORT_BYTES_MAX {
                 return Err(Serial::LargeValues);
             }
-            let is_plain = matches!(head.kind, Kind::Read | Kind::Write)
-                && head.group.0 > 0
-                && head.version == run[0].0.version;
-            is_plain
-                .then(|| with_command(body, |command| pieces::cut(command, |_, _| count += 1))?)
-                .flatten()
-                .ok_or(Serial::Commands)?;
+            let fits = |command: &Command<'_>| match head.kind {
+                Kind::Read | Kind::Write => pieces::cut(command, |_, _| count += 1).is_some(),
+                Kind::Decide => partition_of_script(command).inspect(|_| scripts += 1).is_some(),
+                Kind::Control | Kind::Node => false,
+            };
+            if head.group.0 == 0 || head.version != run[0].0.version || with_command(body, fits) != Some(true)
+            {
+                return Err(Serial::Commands);
+            }
         }
-        if count <= PIECES_MAX && client.may_read_speculatively() {
-            Ok((index, count))
+        if count + scripts <= PIECES_MAX && client.may_read_speculatively() {
+            Ok(Fit { index, pieces: count, scripts })
         } else {
             Err(Serial::LargeValues)
         }
@@ -183,7 +219,7 @@ impl Clients {
                 return false;
             }
         }
-        let is_logged = run.iter().any(|(head, _)| head.kind == Kind::Write);
+        let is_logged = run.iter().any(|(head, _)| head.kind != Kind::Read);
         let packer = &mut self.bundling.packers[usize::from(is_logged)];
         run.iter().for_each(|(head, body)| _ = with_command(body, |command| packer.add(head, command)));
         if packer.is_full() {
@@ -215,17 +251,25 @@ impl Clients {
             (Outcome::Unknown, _) if packed.only_reads() => Serial::LargeValues,
             (Outcome::NoSpace, _) => Serial::FullDisk,
             (Outcome::Outdated, _) => Serial::Locks,
+            // A decision that has panicked has changed nothing.
+            (Outcome::Failed, _) if packed.request.head.kind == Kind::Decide => Serial::Commands,
             _ => return fail(self, outcome),
         };
         runtime::mark!("bundle.returned");
         self.directory.shard(self.shard).serial.add(reason, packed.tickets().len());
-        self.bundling.policy.note_return(self.connections.now, reason);
+        let (RequestHead { kind, deadline, .. }, now) = (packed.request.head, self.connections.now);
+        if kind == Kind::Decide {
+            let sent_at = Time(deadline.0.saturating_sub(self.connections.deadline_us));
+            self.bundling.policy.note_returned_scripts(sent_at, now, reason);
+        } else {
+            self.bundling.policy.note_return(now, reason);
+        }
         self.bundling.ready.extend(packed.singles());
     }
 
     /// Decides whether the next requests may be bundled, and counts those that could not.
     pub(super) fn review_bundling(&mut self) {
-        self.bundling.policy.review();
+        self.bundling.policy.review(self.connections.now);
         let obstacle = match self.bundling.rounds {
             Rounds::Always => None,
             Rounds::Auto if self.directory.placement.shards == 1 => Some(Serial::OneShard),

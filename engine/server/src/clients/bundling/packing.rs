@@ -1,8 +1,8 @@
 //! Packs requests into a bundle, and takes its answer or the bundle itself apart again.
 
-use node::app::bundle::Bundle;
+use node::app::bundle::{Bundle, SCRIPT_WEIGHT};
 use node::request::{Kind, ReplyTo, Request, RequestHead, Ticket};
-use redis::pack::{Pack, put_number};
+use redis::pack::Pack;
 use redis::pieces::{self, Joining};
 use redis::{Command, key_slot};
 use snapshot::PARTITIONS;
@@ -32,6 +32,7 @@ struct Contents {
     partitions: Vec<usize>,
     /// A pack of the commands that were cut.
     uncut: Vec<u8>,
+    has_scripts: bool,
 }
 
 /// A bundle that is being filled.
@@ -50,41 +51,40 @@ pub(super) struct Packed {
     contents: Contents,
 }
 
-/// Appends a command to a pack, and returns its length.
-#[inline]
-fn put_command(pack: &mut Vec<u8>, command: &Command<'_>) -> usize {
-    let bytes = command.encoded_bytes();
-    put_number(pack, bytes as u64);
-    let start = pack.len();
-    pack.resize(start + bytes, 0);
-    command.encode(&mut pack[start..]);
-    bytes
+pub(super) fn partition_of_script(request: &Command<'_>) -> Option<usize> {
+    pieces::script_partition(request, |key| partition_of(key_slot(key)))
 }
 
 impl Packer {
-    /// Adds a client's request whose command can be cut.
+    /// Adds a client's request whose command can be cut, or is a script of one partition.
     #[inline]
     pub(super) fn add(&mut self, head: &RequestHead, command: &Command<'_>) {
         if self.head.is_none() {
             self.head = Some(*head);
             self.sections.resize_with(PARTITIONS, Vec::new);
         }
-        let Contents { members, partitions, uncut } = &mut self.contents;
+        let Contents { members, partitions, uncut, has_scripts } = &mut self.contents;
         let before = partitions.len();
-        let joining = pieces::cut(command, |piece, key| {
-            let partition = partition_of(key_slot(key));
-            self.bytes += put_command(&mut self.sections[partition], piece);
+        let mut put = |piece: &Command<'_>, partition: usize| {
+            self.bytes += pieces::put(&mut self.sections[partition], piece);
             partitions.push(partition);
-        });
+        };
+        let joining = if head.kind == Kind::Decide {
+            *has_scripts = true;
+            partition_of_script(command).map(|partition| put(command, partition)).and(Some(Joining::Whole))
+        } else {
+            pieces::cut(command, |piece, key| put(piece, partition_of(key_slot(key))))
+        };
         let (joining, ticket) = joining.zip(head.reply_to.ticket()).expect("the request was checked");
         if joining != Joining::Whole {
-            put_command(uncut, command);
+            pieces::put(uncut, command);
         }
         members.push(Member { ticket, kind: head.kind, joining, pieces: partitions.len() - before });
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.contents.partitions.len() >= FULL_PIECES || self.bytes >= FULL_BYTES
+        let weight = if self.contents.has_scripts { SCRIPT_WEIGHT } else { 1 };
+        weight * self.contents.partitions.len() >= FULL_PIECES || self.bytes >= FULL_BYTES
     }
 
     /// Ends the bundle as a read, with the head of its first request.
@@ -101,7 +101,7 @@ impl Packer {
         let next = Contents {
             members: Vec::with_capacity(self.contents.members.len()),
             partitions: Vec::with_capacity(self.contents.partitions.len()),
-            uncut: Vec::new(),
+            ..Contents::default()
         };
         Some(Packed { request, contents: std::mem::replace(&mut self.contents, next) })
     }
@@ -181,6 +181,10 @@ impl Packed {
             .count()
             .try_into()
             .unwrap_or(u16::MAX)
+    }
+
+    pub(super) fn has_scripts(&self) -> bool {
+        self.contents.has_scripts
     }
 
     pub(super) fn only_reads(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use node::app::bundle::SCRIPT_WEIGHT;
 use node::base::serial::Serial;
 use raft::Time;
 
@@ -14,6 +15,18 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// It begins anew after this long without a return.
 const CALM: Duration = Duration::from_millis(50);
+
+/// Returned scripts run twice. So they go alone for this many times as long as their bundle has taken, up to a limit.
+const SCRIPT_PAUSE_FACTOR: u32 = 32;
+const SCRIPT_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// What becomes of the scripts that fit a bundle.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Scripts {
+    #[default]
+    Bundled,
+    Alone(Serial),
+}
 
 /// What the recent requests and answers say against bundles.
 #[derive(Default)]
@@ -28,6 +41,11 @@ pub(super) struct Policy {
     pieces: usize,
     /// The end, the length and the reason of the last pause.
     pause: Option<(Time, Duration, Serial)>,
+    /// The fit requests since the last review that came with scripts, and whether such were frequent before it.
+    with_scripts: usize,
+    has_many_scripts: bool,
+    /// The end and the reason of the last pause for scripts.
+    script_pause: Option<(Time, Serial)>,
 }
 
 impl Policy {
@@ -36,7 +54,7 @@ impl Policy {
         self.requests += count;
         match pieces {
             Ok(pieces) => (self.turns, self.pieces) = (self.turns + 1, self.pieces + pieces),
-            Err(reason) => self.unfit = Some((count + self.unfit.map_or(0, |(count, _)| count), reason)),
+            Err(reason) => self.note_unfit(count, reason),
         }
     }
 
@@ -49,11 +67,41 @@ impl Policy {
         self.pause = Some((now + length, length, reason));
     }
 
-    pub(super) fn review(&mut self) {
+    /// Notes that the `count` fit requests of a connection have `scripts` among them.
+    pub(super) fn note_scripts(&mut self, count: usize, scripts: usize) {
+        (self.with_scripts, self.pieces) = (self.with_scripts + count, self.pieces + SCRIPT_WEIGHT * scripts);
+    }
+
+    pub(super) fn note_returned_scripts(&mut self, sent_at: Time, now: Time, reason: Serial) {
+        let length = SCRIPT_PAUSE_MAX.min(SCRIPT_PAUSE_FACTOR * now.saturating_sub(sent_at));
+        self.script_pause = Some((now + length, reason));
+    }
+
+    pub(super) fn review(&mut self, now: Time) {
         (self.turns, self.pieces) = (self.turns / 2, self.pieces / 2);
-        let all = std::mem::take(&mut self.requests);
+        let (all, with_scripts) =
+            (std::mem::take(&mut self.requests), std::mem::take(&mut self.with_scripts));
+        if all > 0 {
+            self.has_many_scripts = with_scripts * UNFIT_PARTS > all;
+        }
+        if let (1.., Scripts::Alone(reason)) = (with_scripts, self.scripts(now)) {
+            self.note_unfit(with_scripts, reason);
+        }
         self.verdict =
             self.unfit.take().filter(|(count, _)| count * UNFIT_PARTS > all).map(|(_, reason)| reason);
+    }
+
+    fn note_unfit(&mut self, count: usize, reason: Serial) {
+        self.unfit = Some((count + self.unfit.map_or(0, |(count, _)| count), reason));
+    }
+
+    /// A few scripts go alone, because the plain writes in a decided bundle run twice.
+    pub(super) fn scripts(&self, now: Time) -> Scripts {
+        match self.script_pause {
+            Some((end, reason)) if now < end => Scripts::Alone(reason),
+            _ if self.has_many_scripts => Scripts::Bundled,
+            _ => Scripts::Alone(Serial::Commands),
+        }
     }
 
     pub(super) fn objection(&self, now: Time) -> Option<Serial> {
@@ -73,7 +121,7 @@ mod tests {
         for (scripts, objection) in [(200, Some(Serial::Commands)), (50, None)] {
             policy.note(scripts, Err(Serial::Commands));
             policy.note(1000, Ok(1000));
-            policy.review();
+            policy.review(now);
             assert_eq!(policy.objection(now), objection);
         }
         let mut pause_after = |calm: Duration| {
@@ -88,5 +136,21 @@ mod tests {
         assert_eq!([0, 1, 1, 60].map(|ms| pause_after(Duration::from_millis(ms))), [2, 4, 8, 2]);
         (0..1000).for_each(|_| policy.note(1, Ok(1)));
         assert_eq!(policy.objection(now), Some(Serial::ShortRounds), "most connections have no pipeline");
+    }
+
+    #[test]
+    fn frequent_scripts_are_bundled_and_pause_after_a_return() {
+        let mut policy = Policy::default();
+        let after = |policy: &mut Policy, scripts, ms: u64| {
+            policy.note(1000, Ok(1000 - scripts));
+            policy.note_scripts(scripts, scripts);
+            policy.review(Time(1000 * ms));
+            (policy.scripts(Time(1000 * ms)), policy.objection(Time(1000 * ms)))
+        };
+        assert_eq!(after(&mut policy, 50, 0), (Scripts::Alone(Serial::Commands), None));
+        assert_eq!(after(&mut policy, 500, 0), (Scripts::Bundled, None));
+        policy.note_returned_scripts(Time(0), Time(10_000), Serial::ColdData);
+        assert_eq!(after(&mut policy, 500, 329), (Scripts::Alone(Serial::ColdData), Some(Serial::ColdData)));
+        assert_eq!(after(&mut policy, 500, 330), (Scripts::Bundled, None));
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use node::app::bundle::{Bundle, BundleAnswer};
-use node::app::rounds::RoundBundle;
-use node::app::{App, Pass, Ran, Stored};
+use node::app::rounds::{Job, RoundBundle};
+use node::app::{App, Decided, Matter, Pass, Ran, Stored};
 use node::base::level::Level;
 use node::request::{Kind, ReplyTo, RequestHead};
 use raft::{EntryId, GroupId, Time};
@@ -28,15 +28,23 @@ fn apply(kv: &mut Kv, entry: &[u8]) -> Vec<u8> {
     reply
 }
 
-/// Applies bundles in a round with a thread for each share. Returns their answers, and how many pieces the threads have run.
-fn round(kv: &mut Kv, bundles: &Arc<[RoundBundle]>, workers: usize) -> (Vec<Vec<u8>>, usize) {
+/// Runs each share of a round on a thread, and returns how many pieces the threads have run.
+fn run_shares(kv: &mut Kv, bundles: &Arc<[RoundBundle]>, workers: usize) -> usize {
     let ranges = Vec::from_iter(
         (0..workers).map(|place| place * PARTITIONS / workers..(place + 1) * PARTITIONS / workers),
     );
     let mut shares = kv.fork(bundles, &ranges).unwrap();
-    std::thread::scope(|scope| shares.iter_mut().for_each(|share| drop(scope.spawn(|| share.run()))));
+    std::thread::scope(|scope| {
+        shares.iter_mut().for_each(|share| drop(scope.spawn(|| share.run(&Default::default()))))
+    });
     let done = shares.iter().map(|share| share.outcome().0).sum();
     kv.take_back(shares);
+    done
+}
+
+/// Applies bundles in a round. Returns their answers, and how many pieces the workers have run.
+fn round(kv: &mut Kv, bundles: &Arc<[RoundBundle]>, workers: usize) -> (Vec<Vec<u8>>, usize) {
+    let done = run_shares(kv, bundles, workers);
     (bundles.iter().map(|bundle| apply(kv, &bundle.bytes)).collect(), done)
 }
 
@@ -46,16 +54,18 @@ fn pack(commands: &[Vec<u8>], time_ms: u64) -> (Packed, RoundBundle) {
         RequestHead::new(GroupId(1), Kind::Write, ReplyTo::whole(SocketId::simulated(0, 0), 0), Time(0)),
     );
     for command in commands.iter().map(|command| Command::decode(command).unwrap()) {
-        packer.add(
-            &RequestHead { kind: if command.is_write() { Kind::Write } else { Kind::Read }, ..head },
-            &command,
-        );
+        let kind = match command {
+            Command::Run(_) => Kind::Decide,
+            _ if command.is_write() => Kind::Write,
+            _ => Kind::Read,
+        };
+        packer.add(&RequestHead { kind, ..head }, &command);
     }
     let packed = packer.finish().unwrap();
     assert!(packed.singles().iter().map(|single| &single.bytes).eq(commands));
     let mut bytes = Bundle::into_logged(packed.request.bytes.clone());
     Bundle::stamp(&mut bytes, time_ms);
-    (packed, RoundBundle { bytes, is_awaited: true })
+    (packed, RoundBundle { bytes, job: Job::Answer })
 }
 
 /// Random commands that can be cut, and the other writes that were drawn with them.
@@ -136,11 +146,11 @@ fn no_reply_and_no_state_depends_on_bundles_or_on_the_number_of_workers() {
         }
         let time = Command::Time { ms: u64::from(3 * step + 2) }.to_vec();
         let due = parallel
-            .decide(u64::from(3 * step + 2), node::app::Matter::Due(Some(&time)))
+            .decide(u64::from(3 * step + 2), Matter::Due(Some(&time)))
             .pop()
-            .and_then(node::app::Decided::into_command);
+            .and_then(Decided::into_command);
         if let Some(bytes) = due.filter(|due| Bundle::logged(due).is_some()) {
-            let bundles = Arc::from([RoundBundle { bytes, is_awaited: false }]);
+            let bundles = Arc::from([RoundBundle { bytes, job: Job::Apply }]);
             expiries += round(&mut parallel, &bundles, 3).1 + round(&mut serial, &bundles, 0).1;
             apply(&mut single, &time);
             assert_eq!(parallel.len(), single.len(), "step {step}");
@@ -157,6 +167,65 @@ fn no_reply_and_no_state_depends_on_bundles_or_on_the_number_of_workers() {
         divided > 8000 && expiries > 50,
         "the workers have run {divided} commands and {expiries} expiries"
     );
+}
+
+/// Decides requests, applies their entries, and returns their replies.
+fn decide(kv: &mut Kv, time_ms: u64, requests: &[&[u8]]) -> Vec<Vec<u8>> {
+    let (commands, group, term) = (&mut requests.iter().copied(), GroupId(1), raft::Term(1));
+    let matter =
+        Matter::Commands { commands, are_forwarded: false, may_span: false, group, term, proposed: 0 };
+    let decided = kv.decide(time_ms, matter);
+    let reply_of = |decided| match decided {
+        Decided::Write { command, reply, .. } => (apply(kv, &command), reply).1,
+        Decided::Read { query, .. } => apply(kv, &query),
+    };
+    decided.into_iter().map(reply_of).collect()
+}
+
+#[test]
+fn a_script_has_the_same_effect_in_a_bundle_as_alone() {
+    const TWICE: &str =
+        "return {redis.pcall(unpack(ARGV)), redis.pcall(unpack(ARGV)), redis.call('pttl', KEYS[1])}";
+    let (mut planner, mut rng) = (FakeCluster::new(1, Redirect::Proxy), Rng::with_seed(9));
+    let ([mut single, mut bundled], [mut served, mut returned]) =
+        ([(); 2].map(|()| Kv::new(0..redis::SLOT_COUNT)), [0; 2]);
+    for step in 1..400 {
+        let (time_ms, mut requests) =
+            (u64::from(step), draw(&mut planner, &mut rng, 10 * step)[0][..2].to_vec());
+        while requests.len() < 6 {
+            let words = draw_command(&mut rng, 10 * step, &[STRINGS; 3].join("; "));
+            let head = ["eval", TWICE, "1", words.get(1).map_or("none", String::as_str)];
+            let args =
+                Vec::from_iter(head.into_iter().chain(words.iter().map(String::as_str)).map(str::as_bytes));
+            if let Plan::One(request) = plan(&mut planner.session, &args, &planner.view, &mut Vec::new()) {
+                requests.insert(rng.usize(..=requests.len()), request.command.to_vec());
+            }
+        }
+        let (packed, bundles): (Vec<_>, Vec<_>) = requests.chunks(3).map(|some| pack(some, time_ms)).unzip();
+        let job = Job::Decide { are_forwarded: false };
+        let bundles = Arc::from_iter(bundles.into_iter().map(|bundle| RoundBundle { job, ..bundle }));
+        run_shares(&mut bundled, &bundles, rng.usize(..4));
+        let answers = decide(&mut bundled, time_ms, &[&bundles[0].bytes, &bundles[1].bytes]);
+        let alone = |kv: &mut Kv, request: &Vec<u8>| {
+            kv.advance(time_ms);
+            let is_script = matches!(Command::decode(request), Ok(Command::Run(_)));
+            if is_script { decide(kv, time_ms, &[request]).remove(0) } else { apply(kv, request) }
+        };
+        for ((some, packed), answer) in requests.chunks(3).zip(packed).zip(answers) {
+            let mut replies = Vec::new();
+            if let Some(BundleAnswer::Served(all)) = BundleAnswer::decode(&answer) {
+                packed.unpack(all, |_, reply| replies.push(reply.to_vec())).unwrap();
+                served += 1;
+            } else {
+                replies.extend(some.iter().map(|request| alone(&mut bundled, request)));
+                returned += 1;
+            }
+            for (request, reply) in some.iter().zip(replies) {
+                assert!(reply == alone(&mut single, request), "step {step}: {}", request.escape_ascii());
+            }
+        }
+    }
+    assert!(served > 200 && returned > 20, "{served} bundles were served, and {returned} returned");
 }
 
 #[test]

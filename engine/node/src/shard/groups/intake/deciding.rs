@@ -51,7 +51,8 @@ impl<D: Disk> Intake<'_, D> {
         }
         // A full disk refuses most writes, so commands are decided singly: none may see a refused write.
         let some = &requests[..if is_disk_full { 1 } else { requests.len() }];
-        let Some(Decision { unix_ms, commands, decided, .. }) = replica.decision(self.turn, unix_ms, some)
+        let Some(Decision { unix_ms, commands, decided, .. }) =
+            replica.decision(self.turn, number, unix_ms, some)
         else {
             self.groups.note_busy(number);
             return 0;

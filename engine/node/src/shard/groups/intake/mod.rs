@@ -25,9 +25,13 @@ use super::{Groups, Replica};
 use crate::request::{
     Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Retry, Unanswered, encoded,
 };
+use crate::shard::groups::replica::forking::is_bundle_of_scripts;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
+
+/// Bundles of scripts are gathered from this many held requests.
+const GATHERED_MAX: usize = 1024;
 
 /// Groups whose log state is prefetched at once: about the reads that a processor has in flight.
 const PREFETCHED_GROUPS: usize = 16;
@@ -236,6 +240,12 @@ impl<D: Disk> Intake<'_, D> {
             let Some(target) = target_of(replica.as_deref(), router, self.turn) else { return };
             if !router.is_open_to(target) || router.is_backing_off(target.node, self.turn.now) {
                 return self.resolve_doubts(group, target);
+            }
+            // Any other request between two bundles of scripts would make the second wait for a commit.
+            if router.first_held().is_some_and(is_bundle_of_scripts)
+                && replica.as_ref().is_some_and(|replica| replica.may_gather_scripts())
+            {
+                router.put_first(GATHERED_MAX, |request| is_bundle_of_scripts(request.offer()));
             }
             let (mut some, rest) = router.take_portion();
             let sent = self.send_to_leader(group, &some.iter().map(Request::offer).collect::<Offers<'_>>());

@@ -6,6 +6,7 @@ use runtime::{Disk, pulse};
 
 use super::Replica;
 use super::decisions::Answer;
+use super::forking::is_bundle_of_scripts;
 use super::leading::{Led, Writes};
 use super::metadata::{self, Unlogged};
 use super::states::TaskState;
@@ -19,6 +20,15 @@ use crate::shard::turn::Turn;
 /// A task takes no further command after this much work: about 10 ms. Answers then leave as the commands end.
 const UNITS_PER_TASK_MAX: u64 = 200_000;
 
+/// Commands that a leader is about to decide, at the end of its log. [`Matter::Commands`] explains the flags.
+pub(super) struct Undecided {
+    last: EntryId,
+    pub(super) unix_ms: u64,
+    pub(super) commands: Vec<Vec<u8>>,
+    pub(super) are_forwarded: bool,
+    may_span: bool,
+}
+
 impl Replica {
     /// Notes what has kept the machine from a decision, and returns whether anything has.
     pub(crate) fn note_obstacle(&mut self) -> bool {
@@ -31,6 +41,7 @@ impl Replica {
     pub(crate) fn decision(
         &mut self,
         turn: &mut Turn,
+        number: usize,
         unix_ms: u64,
         requests: &[Offer<'_>],
     ) -> Option<Decision> {
@@ -59,6 +70,18 @@ impl Replica {
             self.decisions.is_awaited = true;
             return None;
         }
+        let mut undecided =
+            Undecided { last: EntryId::new(term, last), unix_ms, commands, are_forwarded, may_span };
+        if is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
+            undecided = self.begin_deciding_round(turn, number, undecided)?;
+        }
+        self.start_deciding(turn, undecided)
+    }
+
+    /// Has the machine decide in a task. `None`: that has paused.
+    pub(super) fn start_deciding(&mut self, turn: &mut Turn, undecided: Undecided) -> Option<Decision> {
+        let Undecided { last: EntryId { term, index: last }, unix_ms, commands, are_forwarded, may_span } =
+            undecided;
         let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
         turn.health().does(doing);
         let began = turn.read_clock();

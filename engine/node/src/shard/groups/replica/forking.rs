@@ -1,16 +1,15 @@
 //! Begins a [round](crate::app::rounds): gathers the bundles that are ready, and sends shares to the workers.
 
-use std::sync::Arc;
-
 use raft::{Check, EntryKind, Index};
 use raftlog::{Cached, Log};
 use runtime::Disk;
 
 use super::Replica;
+use super::deciding::Undecided;
 use super::round::{NextBundle, Round};
 use super::states::NextEntries;
-use crate::app::bundle::Bundle;
-use crate::app::rounds::RoundBundle;
+use crate::app::bundle::{Bundle, SCRIPT_WEIGHT};
+use crate::app::rounds::{Job, RoundBundle};
 use crate::base::health::Doing;
 use crate::base::serial::Serial;
 use crate::options::Rounds;
@@ -31,6 +30,11 @@ pub(crate) fn is_bundle((head, body): Offer<'_>) -> bool {
     body.foreign()
         .and_then(Bundle::decode)
         .is_some_and(|bundle| head.kind == if bundle.is_logged { Kind::Write } else { Kind::Read })
+}
+
+/// Whether a request is a bundle that is to be decided.
+pub(crate) fn is_bundle_of_scripts((head, body): Offer<'_>) -> bool {
+    head.kind == Kind::Decide && body.foreign().and_then(Bundle::logged).is_some()
 }
 
 impl Replica {
@@ -73,17 +77,7 @@ impl Replica {
                     && !router.has_barriers()
         };
         let appends = self.raft.is_leader() && self.knows_locks() && meets_no_locks(self);
-        let mut round = Box::new(Round {
-            bundles: Arc::default(),
-            entries: Vec::new(),
-            slices: Vec::new(),
-            readers: Vec::new(),
-            answers: Vec::new(),
-            machine: None,
-            shares: Vec::new(),
-            away: 0,
-            appends_in: appends.then(|| self.raft.term()),
-        });
+        let mut round = Box::new(Round { appends_in: appends.then(|| self.raft.term()), ..Round::default() });
         let mut bundles =
             if only_reads { Vec::new() } else { self.gather_entries(turn, log, router, &mut round) };
         let last = Index(self.raft.applied_index().0 + round.entries.len() as u64);
@@ -93,7 +87,7 @@ impl Replica {
         let own_commit = Some(self.raft.committed()).filter(|_| self.raft.is_leader()).unwrap_or_default();
         self.reads.take_bundles(last, (own_commit, is_leased), |to, query| {
             round.readers.push(to);
-            bundles.push(RoundBundle { bytes: query.to_vec(), is_awaited: true });
+            bundles.push(RoundBundle { bytes: query.to_vec(), job: Job::Answer });
         });
         if bundles.is_empty() {
             assert!(self.next_bundle == NextBundle::Read, "the entry is still at hand");
@@ -106,6 +100,34 @@ impl Replica {
         if !has_shares {
             self.join(turn);
         }
+    }
+
+    /// Whether it could decide bundles of scripts now.
+    pub(crate) fn may_gather_scripts(&self) -> bool {
+        self.leads() && !self.is_busy() && self.has_applied_all() && self.machine.has_bundles()
+    }
+
+    /// Has workers decide the bundles at the front of some commands. It gives them back if this shard is to decide them.
+    pub(super) fn begin_deciding_round(
+        &mut self,
+        turn: &mut Turn,
+        number: usize,
+        undecided: Undecided,
+    ) -> Option<Undecided> {
+        let stamped = |command: &Vec<u8>| {
+            let mut bytes = Bundle::logged(command).map(|_| command.clone())?;
+            Bundle::stamp(&mut bytes, undecided.unix_ms);
+            Some(RoundBundle { bytes, job: Job::Decide { are_forwarded: undecided.are_forwarded } })
+        };
+        let bundles = undecided.commands.iter().map_while(stamped).collect();
+        let mut round = Box::new(Round { bundles, undecided: Some(undecided), ..Round::default() });
+        self.fork(turn, number, &mut round);
+        if round.away == 0 {
+            return round.undecided;
+        }
+        runtime::mark!("round.decides");
+        self.round = Some(round);
+        None
     }
 
     /// Adds the next committed entries to a round, as far as they are bundles and no read must see the state between them.
@@ -162,7 +184,10 @@ impl Replica {
             self.last_bundle =
                 (USUAL_COMMANDS_MAX.min(commands / (bundles.len() + 1)) as u64, entry.id.index);
             round.entries.push(entry.id);
-            bundles.push(RoundBundle { bytes: entry.command.to_vec(), is_awaited });
+            bundles.push(RoundBundle {
+                bytes: entry.command.to_vec(),
+                job: if is_awaited { Job::Answer } else { Job::Apply },
+            });
         }
 
         bundles
@@ -175,8 +200,9 @@ impl Replica {
             heads.fold((0, 0), |(count, bits), head| (count + head.commands, bits | head.partitions));
         // A replay in series finds the entry at which a worker has panicked.
         let may_fork = !self.is_replaying() && !turn.is_stopping && turn.mesh.is_connected();
+        let weight = if round.undecided.is_some() { SCRIPT_WEIGHT } else { 1 };
         let division =
-            if may_fork { turn.workers.divide(commands, partitions) } else { Err(Serial::NoCores) };
+            if may_fork { turn.workers.divide(weight * commands, partitions) } else { Err(Serial::NoCores) };
         let (workers, ranges): (Vec<_>, Vec<_>) = division.iter().flatten().cloned().unzip();
         let Some(shares) = self.machine.change(|machine| machine.fork(&round.bundles, &ranges)) else {
             return;

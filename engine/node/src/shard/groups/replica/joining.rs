@@ -59,6 +59,10 @@ impl Replica {
         if self.machine.stop().is_some() {
             return self.drop_round(&mut turn.answers);
         }
+        if let Some(undecided) = round.undecided.take() {
+            self.round = None;
+            return self.decisions.ready = self.start_deciding(turn, undecided).map(Box::new);
+        }
         let (bundles, entries, mut answers) =
             (Arc::clone(&round.bundles), round.entries.clone(), std::mem::take(&mut round.answers));
         let (doing, level) =
@@ -118,6 +122,7 @@ impl Replica {
                 feed.begin(&entries.find(|entry| entry.id == *id).expect("it was taken from there"));
                 feed.end(*id, &answer, &mut self.machine);
             }
+            let answer = self.decisions.take(*id).unwrap_or(answer);
             answers.push_bytes(to, Outcome::Done, answer.into());
             self.note_applied(*id, bundle.bytes.len());
         }

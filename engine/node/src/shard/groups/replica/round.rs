@@ -5,11 +5,13 @@ use std::sync::Arc;
 use raft::{EntryId, Term};
 use runtime::Buffer;
 
+use super::deciding::Undecided;
 use super::machine::Machine;
 use crate::app::rounds::{RoundBundle, Share};
 use crate::request::ReplyTo;
 
 /// A round under way.
+#[derive(Default)]
 pub(super) struct Round {
     /// One for each entry, and then one for each reader.
     pub(super) bundles: Arc<[RoundBundle]>,
@@ -26,6 +28,8 @@ pub(super) struct Round {
     pub(super) away: usize,
     /// As the leader of this term the replica can append bundles without its machine.
     pub(super) appends_in: Option<Term>,
+    /// The commands of a round that decides. It has no entries and no readers.
+    pub(super) undecided: Option<Undecided>,
 }
 
 /// How bundles bear on the next step of applying.

@@ -264,6 +264,10 @@ impl Router {
         has_any
     }
 
+    pub(crate) fn first_held(&self) -> Option<crate::request::Offer<'_>> {
+        self.held.front().map(Request::offer)
+    }
+
     /// Whether a write has been held since the last call.
     pub(crate) fn take_new_writes(&mut self) -> bool {
         std::mem::take(&mut self.has_new_writes)
