@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::{BoxFuture, Either, select};
 use machine::call::completion::{Completer, completion};
 use machine::{Span, mutant};
 
@@ -17,7 +17,7 @@ use crate::group::{Group, Identity};
 use crate::link::lock;
 use crate::map::command::Commit;
 use crate::map::keys::span_of;
-use crate::map::machine::RESERVATIONS_MAX;
+use crate::map::machine::{RESERVATIONS_MAX, RESERVED_MAX};
 
 /// After this many losses under a brake, the callers are known not to wait for their answers.
 const LOSSES_BEFORE_VALVE: u32 = 2;
@@ -103,10 +103,10 @@ pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFutu
     let (map, tasks) = (group.identity(), group.tasks());
     let (now, mut all) = (tasks.now(), lock(&ALL));
     let mut oldest = all.range_mut((map, 0, 0)..(map, u64::MAX, 0)).take(RESERVATIONS_MAX);
-    let (_, state) = oldest
+    let (&name, state) = oldest
         .find(|(_, state)| now < state.until && state.spans.iter().any(|span| commit.writes_in(span)))?;
     let closes_valve = state.losses >= LOSSES_BEFORE_VALVE && !mutant!("map.valve_stays_open");
-    let ((writer, released), until) = (completion(), state.until);
+    let ((writer, mut released), mut until) = (completion(), state.until);
     if state.writers.len() == state.writers.capacity() {
         state.writers.retain(Completer::is_awaited);
         state.writers.reserve(state.writers.len());
@@ -114,7 +114,13 @@ pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFutu
     state.writers.push(writer);
     drop(all);
     let end = async move {
-        select(released, std::pin::pin!(tasks.until(until))).await;
+        // Each further loss extends the brake.
+        while let Either::Right(_) = select(&mut released, std::pin::pin!(tasks.until(until))).await {
+            let next = lock(&ALL).get(&name).map_or(until, |state| state.until.min(now + RESERVED_MAX));
+            if std::mem::replace(&mut until, next) >= next {
+                break;
+            }
+        }
     };
     if !closes_valve {
         return Some(Box::pin(end));

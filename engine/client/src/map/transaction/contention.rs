@@ -25,6 +25,8 @@ use crate::map::{MapError, MapMachine};
 const ATTEMPTS_MIN: u32 = 8;
 const REPEATED_FOR: Duration = Duration::from_secs(30);
 const ATTEMPTS_MAX: u32 = 100_000;
+/// The attempts in a row that reserve. They are enough for the brakes and valves of all programs to act.
+const RESERVING_ATTEMPTS: u32 = 16;
 /// A reservation lasts this long beyond four times its transaction's last attempt.
 const RESERVED_MIN: Duration = Duration::from_millis(200);
 
@@ -108,14 +110,13 @@ impl Contender {
         }
     }
 
-    /// One that keeps losing reserves only in 2 of 16 attempts, and for 1 s in every 8 s so that pollers see it.
+    /// One that keeps losing reserves only in a quarter of its attempts, and for 1 s in every 8 s so that pollers see it.
     /// Writers that no brake stops may be the cause, and other transactions would wait in vain.
     fn reserves(&self) -> bool {
         let period =
             self.began[1].saturating_sub(self.turn_began).as_millis() / (4 * polling::PAUSE_MAX).as_millis();
         self.place.is_some()
-            && (self.attempts < ATTEMPTS_MIN
-                || self.attempts % (2 * ATTEMPTS_MIN) < 2
+            && (self.attempts % (4 * RESERVING_ATTEMPTS) < RESERVING_ATTEMPTS
                 || period.is_multiple_of(8) && self.group.group().tasks().has_running_clock())
     }
 
@@ -152,7 +153,7 @@ impl Contender {
                 Reply::Held(false) => return Err(MapError::LeaseLost),
                 Reply::Refused(Refusal::NoSum(key, cause)) => return Err(MapError::of_sum(&key, cause)),
                 Reply::Refused(Refusal::Conflict(key)) => {
-                    self.review_brake(&commit, &key, reserved);
+                    self.review_brake(&commit, &key, sent_at, reserved);
                     self.lost_on = Some(key.into_vec());
                     return Err(MapError::Conflict);
                 }
@@ -168,12 +169,12 @@ impl Contender {
     }
 
     /// Brakes plain writes after a loss, for as long as the keys are `reserved`.
-    fn review_brake(&mut self, commit: &Commit, lost_on: &[u8], reserved: Duration) {
+    fn review_brake(&mut self, commit: &Commit, lost_on: &[u8], sent_at: Duration, reserved: Duration) {
         let (group, tasks) = (self.group.group(), self.group.group().tasks());
         match commit.clauses.last() {
             // A clock that stands still would never end the wait of a writer.
             Some(Clause::Reads(reads, Priority::Reserving(ticket, _))) if tasks.has_running_clock() => {
-                if !self.brake.as_ref().is_some_and(|brake| brake.has_run_out(tasks.now())) {
+                if !self.brake.as_ref().is_some_and(|brake| brake.has_run_out(sent_at)) {
                     self.brake.iter().for_each(Brake::note_loss);
                     self.brake.get_or_insert_with(|| Brake::new(group, *ticket)).extend(
                         spans_of(reads),
