@@ -236,10 +236,15 @@ impl Lookups {
 
     /// Runs `work`, and says whether it missed a block.
     pub fn noting<R>(&self, work: impl FnOnce() -> R) -> (R, bool) {
-        self.0.has_missed.set(false);
-        self.0.missed_bytes.set(0);
+        self.forget_miss();
         let result = work();
         (result, self.has_missed())
+    }
+
+    #[inline]
+    pub(crate) fn forget_miss(&self) {
+        self.0.has_missed.set(false);
+        self.0.missed_bytes.set(0);
     }
 
     /// Whether the last look missed a block.

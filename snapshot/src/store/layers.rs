@@ -375,6 +375,13 @@ impl Store {
         }
     }
 
+    /// The result of `look`, if that misses no block. A miss does not void the look around it.
+    pub fn if_resident<R>(&self, look: impl FnOnce() -> R) -> Option<R> {
+        let looked = self.resident_only(look).ok();
+        self.rows.files.iter().for_each(|files| files.lookups.forget_miss());
+        looked
+    }
+
     /// Runs `look` with reads that wait for the disk, and so miss no block.
     pub fn waiting<R>(&self, look: impl FnOnce() -> R) -> R {
         match &self.rows.files {

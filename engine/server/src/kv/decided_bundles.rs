@@ -7,7 +7,7 @@ use std::ops::Range;
 use node::app::bundle::{Bundle, BundleAnswer, DECIDED_ANSWER_BYTES_MAX};
 use node::app::{Decided, PREFETCHED_MAX};
 use node::base::serial::Serial;
-use redis::{Command, Decider, PieceDecider, Traces};
+use redis::{Command, Decider, Limits, PieceDecider, Traces};
 use runtime::{mutant, pulse};
 use snapshot::PARTITIONS;
 
@@ -93,13 +93,16 @@ impl Kv {
             Some(piece) if !self.has_parts_in(partitions, piece.position, piece.key) => {
                 Err(Serial::ForeignParts)
             }
+            Some(piece) if piece.command.is_write() => {
+                decider.plain(&piece.command, log, out).ok_or(Serial::Commands)
+            }
             Some(piece) => {
                 self.last_found.set(None);
-                decider.plain(&piece.command, log, out).ok_or(Serial::Commands)?;
-                if !piece.command.is_write() {
-                    self.count_read(&piece.command);
-                }
-                Ok(())
+                let limits =
+                    self.limits.replace(Limits { reply_bytes: SHORT_BYTES_MAX, ..self.limits.get() });
+                let read = decider.plain(&piece.command, log, out);
+                self.limits.set(limits);
+                read.map(|()| self.count_read(&piece.command)).ok_or(Serial::LargeValues)
             }
         })?;
         let is_short =
@@ -118,7 +121,10 @@ impl Kv {
         if self.slots() != (0..redis::SLOT_COUNT) {
             drafts = vec![Draft::returned(Serial::Locks)];
         } else if drafts.is_empty() {
-            drafts.push(self.draft(decider, (unix_ms, are_forwarded), bundles, &(0..PARTITIONS)));
+            let draft = self
+                .store
+                .if_resident(|| self.draft(decider, (unix_ms, are_forwarded), bundles, &(0..PARTITIONS)));
+            drafts.push(draft.unwrap_or_else(|| Draft::returned(Serial::ColdData)));
         }
         let shortest = drafts.iter().min_by_key(|draft| (draft.effects.len(), draft.objection.is_none()));
         let (count, mut objection) =

@@ -38,7 +38,9 @@ impl Comparison {
             && theirs.as_ref().is_some_and(is_older)
             && members.may_rise_to(VERSIONS.needs)
         {
-            return;
+            return tracing::info!(
+                "this node has a newer version of the machine, and waits for feature level 3, which needs all members"
+            );
         }
         self.objection = theirs.and_then(|theirs| objection(&facts.program, &theirs, fixed.is_some()));
         if let Some(Lineage { first, current, .. }) =

@@ -30,9 +30,6 @@ use crate::shard::log::ShardLog;
 use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
 
-/// Bundles of scripts are gathered from this many held requests.
-const GATHERED_MAX: usize = 1024;
-
 /// Groups whose log state is prefetched at once: about the reads that a processor has in flight.
 const PREFETCHED_GROUPS: usize = 16;
 
@@ -241,11 +238,10 @@ impl<D: Disk> Intake<'_, D> {
             if !router.is_open_to(target) || router.is_backing_off(target.node, self.turn.now) {
                 return self.resolve_doubts(group, target);
             }
-            // Any other request between two bundles of scripts would make the second wait for a commit.
             if router.first_held().is_some_and(is_bundle_of_scripts)
-                && replica.as_ref().is_some_and(|replica| replica.may_gather_scripts())
+                && let Some(replica) = &mut replica
             {
-                router.put_first(GATHERED_MAX, |request| is_bundle_of_scripts(request.offer()));
+                replica.gather_scripts(router, self.turn.now);
             }
             let (mut some, rest) = router.take_portion();
             let sent = self.send_to_leader(group, &some.iter().map(Request::offer).collect::<Offers<'_>>());
@@ -257,6 +253,7 @@ impl<D: Disk> Intake<'_, D> {
                 .skip(sent)
                 .for_each(|it| self.turn.answers.retry(it.offer(), Retry::NotLeader));
             let has_room = some.is_empty() || back > 0 || replica.as_deref().is_some_and(Replica::has_woken);
+            replica.iter_mut().for_each(|replica| replica.note_held_taken(sent + back));
             router.put_back(some, rest);
             if !has_room
                 && !replica.as_mut().is_some_and(|replica| overtake(replica, router, self.turn, self.peers))

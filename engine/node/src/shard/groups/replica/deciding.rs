@@ -72,7 +72,8 @@ impl Replica {
         }
         let mut undecided =
             Undecided { last: EntryId::new(term, last), unix_ms, commands, are_forwarded, may_span };
-        if is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
+        self.decisions.are_of_bundles = is_bundle_of_scripts(requests[0]) && self.machine.has_bundles();
+        if self.decisions.are_of_bundles {
             undecided = self.begin_deciding_round(turn, number, undecided)?;
         }
         self.start_deciding(turn, undecided)

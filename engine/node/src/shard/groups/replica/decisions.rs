@@ -35,6 +35,10 @@ pub(crate) struct Decisions {
     pub(crate) published: Vec<Vec<u8>>,
     /// The count of all that were proposed.
     pub(crate) proposed: u64,
+    /// The held requests that are left of those from which bundles of scripts were gathered.
+    pub(crate) gathered: usize,
+    /// The last decision was on bundles. Their scripts would run again after a kill.
+    pub(crate) are_of_bundles: bool,
     /// A request waits until the whole log is applied.
     pub(crate) is_awaited: bool,
     /// The result of a task that has ended in this turn. Its requests are held, and take it when they are offered.

@@ -1,6 +1,6 @@
 //! Begins a [round](crate::app::rounds): gathers the bundles that are ready, and sends shares to the workers.
 
-use raft::{Check, EntryKind, Index};
+use raft::{Check, EntryKind, Index, Time};
 use raftlog::{Cached, Log};
 use runtime::Disk;
 
@@ -22,6 +22,8 @@ use crate::shard::turn::Turn;
 const ROUND_BYTES: usize = 1 << 20;
 /// The same for the number of commands.
 const ROUND_COMMANDS: usize = 16 << 10;
+/// Bundles of scripts are gathered from this many held requests.
+const GATHERED_MAX: usize = 1024;
 /// A bundle with more commands is an exception, and says nothing about the next entries.
 const USUAL_COMMANDS_MAX: usize = 1024;
 
@@ -102,9 +104,26 @@ impl Replica {
         }
     }
 
-    /// Whether it could decide bundles of scripts now.
-    pub(crate) fn may_gather_scripts(&self) -> bool {
-        self.leads() && !self.is_busy() && self.has_applied_all() && self.machine.has_bundles()
+    /// Moves the held bundles of scripts to the front, since a write between two would make the second wait for a commit.
+    /// No request is passed twice.
+    pub(crate) fn gather_scripts(&mut self, router: &mut Router, now: Time) {
+        let decides_next =
+            self.leads() && !self.is_busy() && self.has_applied_all() && self.decisions.ready.is_none();
+        if !decides_next || self.decisions.gathered > 0 || !self.machine.has_bundles() {
+            return;
+        }
+        let mut is_barred = false;
+        router.put_first(GATHERED_MAX, |request| {
+            self.decisions.gathered += 1;
+            // After a timeout a client may have gone on, in one of the bundles.
+            is_barred |= request.head.deadline <= now;
+            !is_barred && is_bundle_of_scripts(request.offer())
+        });
+    }
+
+    /// Counts the requests that are no longer held.
+    pub(crate) fn note_held_taken(&mut self, count: usize) {
+        self.decisions.gathered = self.decisions.gathered.saturating_sub(count);
     }
 
     /// Has workers decide the bundles at the front of some commands. It gives them back if this shard is to decide them.

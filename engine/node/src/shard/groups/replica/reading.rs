@@ -94,7 +94,7 @@ impl Replica {
     /// Notes the round that loads the blocks which it has missed so far.
     pub(crate) fn await_load(&mut self, round: u64) {
         self.reads.await_load(round);
-        if !self.is_busy() {
+        if !self.has_paused_task() {
             self.cold_writes.await_load(round);
         }
     }

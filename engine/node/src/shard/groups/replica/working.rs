@@ -85,6 +85,7 @@ impl Replica {
 
     /// Ends the script of the paused task, and returns whether there is one.
     pub(crate) fn kill_script(&mut self) -> bool {
-        if let TaskState::Paused(task) = &mut self.task { task.kill_script() } else { false }
+        let TaskState::Paused(task) = &mut self.task else { return false };
+        !self.decisions.are_of_bundles && task.kill_script()
     }
 }
