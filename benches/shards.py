@@ -58,6 +58,7 @@ LOADS = {
     "lru": Load("SET below a `maxmemory` with LRU", settings="maxmemory 4gb maxmemory-policy allkeys-lru"),
     "hot": Load("INCR of one key", "incr hot"),
     "limiter": Load("the script of a rate limiter, without a pipeline", LIMITER, pipeline=1),
+    "limiter16": Load("the same with a pipeline", LIMITER),
     "leader": Load("SET at the leader of three nodes", nodes=3),
     "follower": Load("SET at a follower", nodes=3, at_follower=True),
 }
