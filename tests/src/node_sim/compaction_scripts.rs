@@ -207,26 +207,26 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     script.end();
 }
 
-/// A write finds its key and then its part on the disk. Both are loaded before it is appended, so no entry misses a block.
+/// A write finds a score on the disk, and by that a page. Both are loaded before it is appended, so no entry misses a block.
 pub fn writes_load_the_parts_of_large_values(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 1, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
         (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 400 << 10);
     });
     let mut text = |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric()));
-    for key in 0..40 {
-        let fields = String::from_iter((0..150).map(|field| format!(" f{field} {}", text(100))));
-        write_all(&mut script, &[format!("HSET h{key}{fields}"), format!("SET k{key} {}", text(9000))]);
+    for key in 0..20 {
+        let members = String::from_iter((0..600).map(|score| format!(" {score} {}", text(100))));
+        write_all(&mut script, &[format!("ZADD z{key}{members} 300 middle")]);
     }
     script.save(0);
     script.pass(3000 * MS);
     script.restart(0);
-    write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("HSET h{key} f0 new"))));
+    write_all(&mut script, &Vec::from_iter((0..10).map(|key| format!("ZREM z{key} middle"))));
     script.pass(1000 * MS);
     runtime::probe::take_marks();
-    for key in 20..40 {
-        let reply = script.ask_at_once(0, &format!("HSET h{key} f77 new"));
-        script.claim(reply == Some(Value::Integer(0)), &format!("HSET gives {reply:?}"));
+    for key in 10..20 {
+        let reply = script.ask_at_once(0, &format!("ZREM z{key} middle"));
+        script.claim(reply == Some(Value::Integer(1)), &format!("ZREM gives {reply:?}"));
     }
     let marks = runtime::probe::take_marks();
     let (ahead, late) = (marks.get("write.loads_ahead"), marks.get("apply.cold"));
