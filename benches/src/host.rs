@@ -9,6 +9,29 @@ pub fn cpu_time(process: u32) -> anyhow::Result<Duration> {
     ticks(&read_stat(&process.to_string())?, [13, 14])
 }
 
+/// The CPU time of each thread of a process, in nanoseconds. [`cpu_time`] counts only hundredths of a second.
+pub struct ThreadTimes(u32, std::collections::HashMap<std::ffi::OsString, u64>);
+
+impl ThreadTimes {
+    pub fn of(process: u32) -> anyhow::Result<ThreadTimes> {
+        let time_of = |thread: std::fs::DirEntry| {
+            let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            Some((thread.file_name(), text.split(' ').next()?.parse().ok()?))
+        };
+        let threads = std::fs::read_dir(format!("/proc/{process}/task"))?;
+        let times = ThreadTimes(process, threads.flatten().filter_map(time_of).collect());
+        anyhow::ensure!(!times.1.is_empty(), "this kernel has no /proc/{process}/schedstat");
+        Ok(times)
+    }
+
+    /// What the threads that still run have used since.
+    pub fn used(&self) -> anyhow::Result<Duration> {
+        let now = ThreadTimes::of(self.0)?.1;
+        let used = now.iter().map(|(thread, time)| time.saturating_sub(*self.1.get(thread).unwrap_or(&0)));
+        Ok(Duration::from_nanos(used.sum()))
+    }
+}
+
 /// CPU time of all children of this process that have ended and been waited for.
 pub fn ended_children_cpu_time() -> anyhow::Result<Duration> {
     ticks(&read_stat("self")?, [15, 16])

@@ -78,6 +78,15 @@ enum What {
         #[command(flatten)]
         settings: peers::Settings,
     },
+    /// The CPU for a request of every command beside Redis's: on small and large values, fresh and after a restart. With the
+    /// defaults it takes about 8 minutes.
+    Commands {
+        /// Where all data goes [default: a fresh directory below the current one].
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        settings: peers::commands::Settings,
+    },
     /// Three ringraft nodes against one redis-server that syncs every write. With the defaults it takes
     /// about 20 minutes and 20 GB of disk.
     Redis {
@@ -237,6 +246,7 @@ fn exit_code(verdict: Verdict) -> ExitCode {
 fn main() -> anyhow::Result<ExitCode> {
     match Args::parse().what {
         What::Peers { dir, settings } => return peers::run(fresh(dir)?.path(), &settings).map(exit_code),
+        What::Commands { dir, settings } => peers::commands::run(fresh(dir)?.path(), &settings)?,
         What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
         What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),

@@ -382,3 +382,26 @@ fn send_with_little_memory(is_chosen: fn(&str) -> bool) {
     let places = limits.iter().map(Limited::place).collect();
     send_every_command(Options { places, ..Options::default() }, 5_000_000, true, is_chosen);
 }
+
+#[test]
+fn each_command_with_keys_has_a_load_in_the_comparison() {
+    /// Whether a reply of COMMAND has key specifications, or a subcommand with some.
+    fn has_keys(command: &Value) -> bool {
+        let part = |at: usize| command.items().and_then(|parts| parts[at].items()).expect("it is a list");
+        !part(8).is_empty() || part(9).iter().any(has_keys)
+    }
+    let mut named = BTreeSet::new();
+    for line in include_str!("../../benches/src/peers/commands/loads.txt").lines() {
+        match line.strip_prefix("without ").and_then(|rest| rest.split_once(": ")) {
+            Some((names, _reason)) => named.extend(names.split(' ')),
+            None => named.extend(line.trim_start_matches("once ").split(' ').next()),
+        }
+    }
+    let cluster = start(Options { nodes: 1, ..Options::default() });
+    let all = connect(cluster.address(1)).line("COMMAND").unwrap();
+    let with_keys = all.items().unwrap().iter().filter(|command| has_keys(command));
+    let mut names = Vec::from_iter(with_keys.filter_map(|command| command.items()?[0].text()));
+    assert!(names.len() > 150, "{names:?}");
+    names.retain(|name| !named.contains(&*name.to_uppercase()));
+    assert!(names.is_empty(), "loads.txt lacks {names:?}");
+}

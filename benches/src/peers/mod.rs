@@ -2,6 +2,7 @@
 //!
 //! Each of the `parts` starts its `servers`, loads them in `turns`, and gives sections of the `report`.
 
+pub mod commands;
 mod parts;
 mod report;
 mod servers;

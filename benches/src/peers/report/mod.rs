@@ -8,6 +8,7 @@ mod table;
 mod tests;
 
 pub(super) use self::section::{Figure, Section};
+pub(super) use self::table::markdown;
 
 /// All results of one run.
 pub(super) struct Report {

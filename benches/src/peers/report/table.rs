@@ -87,7 +87,10 @@ pub(super) fn summary(sections: &[Section]) -> String {
 }
 
 /// A table whose first column is aligned to the left, and the others to the right.
-fn markdown<'a>(heads: impl Iterator<Item = &'a str>, rows: impl Iterator<Item = Vec<String>>) -> String {
+pub(crate) fn markdown<'a>(
+    heads: impl Iterator<Item = &'a str>,
+    rows: impl Iterator<Item = Vec<String>>,
+) -> String {
     let mut rows: Vec<Vec<String>> = once(heads.map(str::to_owned).collect()).chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(3, usize::max);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
