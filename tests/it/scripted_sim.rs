@@ -1054,3 +1054,8 @@ fn unfit_scripts_leave_their_bundles() {
 fn bundled_scripts_outlast_their_leader() {
     on_many_seeds(bundle_scripts::bundled_scripts_outlast_their_leader);
 }
+
+#[test]
+fn small_stores_share_their_commits() {
+    on_many_seeds(limit_scripts::small_stores_share_their_commits);
+}

@@ -74,3 +74,25 @@ pub fn long_reads_keep_their_places_in_a_pipeline(mut random: Rng, trace: Trace)
     }
     script.end();
 }
+
+/// Many clients store small results. They share their commits, although each multiplies the bound of the next.
+pub fn small_stores_share_their_commits(mut random: Rng, trace: Trace) {
+    const COUNT: u32 = 200;
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| profile.groups = 1);
+    script.pass(2_000_000);
+    script.until_done(0, "SADD s0 a b c");
+    let batches = |script: &mut Script| {
+        script.pass(500_000);
+        script.world.machines[0].running().map_or(0, |node| node.metrics(0).log_batches_total.get())
+    };
+    let before = batches(&mut script);
+    script.slow_log(0, 100_000);
+    (1..=COUNT).for_each(|number| script.send_aside(0, &format!("SUNIONSTORE s{number} s0 s0")));
+    script.pass(3_000_000);
+    let (batches, keys) = (batches(&mut script) - before, script.ask_at_once(0, "DBSIZE"));
+    script.claim(
+        batches < 20 && keys == Some(Value::Integer((COUNT + 1).into())),
+        &format!("{batches} batches make {keys:?} keys"),
+    );
+    script.end();
+}

@@ -19,6 +19,9 @@ pub(crate) enum Way {
 /// The most requests in one round of decisions. Their answers leave together.
 const ROUND_REQUESTS_MAX: usize = 512;
 
+/// Up to this growth, rehearsing a write costs less than a commit of its own.
+const REHEARSED_GROWTH_MAX: u64 = 64 << 10;
+
 /// The requests at the front of a list that take the same way. Decided ones take the plain ones between them along.
 pub(crate) struct Stretch {
     /// For each: the bytes that take its place, if any do.
@@ -40,7 +43,28 @@ impl Replica {
 
     /// Screens the requests at the front that take the same way.
     pub(crate) fn stretch(&mut self, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
-        let (mut pending, mut between, mut last) = (self.pending_growth(), 0, SmallVec::new());
+        let pending = self.pending_growth();
+        let stretch = self.stretch_after(pending, requests, unix_ms);
+        // The bound multiplies with each write that stores a result, so only a few would share a commit. A decision takes them all.
+        let is_small = |(head, body): &Offer<'_>| {
+            matches!(self.verdict(head, *body, 0), Verdict::Append { growth: 1..=REHEARSED_GROWTH_MAX, .. })
+        };
+        if stretch.way == Way::Plain
+            && requests.get(stretch.replaced.len()).is_some_and(is_small)
+            && is_small(&requests[0])
+            && self.has_applied_all()
+            && !runtime::mutant!("screen.stores_commit_apart")
+        {
+            return Some(self.stretch_after(u64::MAX, requests, unix_ms))
+                .filter(|all| all.way == Way::Decided)
+                .unwrap_or(stretch);
+        }
+        stretch
+    }
+
+    /// The same behind entries that add at most `pending` to a key.
+    fn stretch_after(&self, mut pending: u64, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
+        let (mut between, mut last) = (0, SmallVec::new());
         let round_max = if self.has_applied_all() { ROUND_REQUESTS_MAX } else { 1 };
         let mut stretch = Stretch { replaced: Vec::new(), way: Way::Plain, growth: 0 };
         for (head, body) in requests {
