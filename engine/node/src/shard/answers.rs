@@ -142,6 +142,10 @@ impl Answers {
         (&mut self.bytes, &self.lookups)
     }
 
+    pub(crate) fn arena_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Drops the bytes in the arena from `start` on.
     pub(crate) fn drop_written(&mut self, start: usize) {
         self.bytes.truncate(start);

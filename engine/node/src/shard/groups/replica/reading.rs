@@ -19,6 +19,9 @@ const REPLY_BYTES_KEPT_MAX: usize = 16 << 10;
 /// The result of a task, for the first read that has its query.
 type Ready = Option<(Query, Option<Ran>)>;
 
+/// A group answers this many bytes of short reads at a time, so that they are sent from the processor's caches.
+const SERVED_BYTES_MAX: usize = 384 << 10;
+
 impl Replica {
     /// Answers the reads for which `proof` holds. False: some must wait, and so must the next entry, because the
     /// turn's answers are full, a block is missing, or the replica is busy.
@@ -135,13 +138,14 @@ impl Replica {
         answers: &mut Answers,
     ) -> bool {
         let Replica { machine, attempts, readiness, reply, reads, deferred_reads, raft, .. } = self;
+        let arena_bytes_max = answers.arena_bytes() + SERVED_BYTES_MAX;
         let mut answer = |answers: &mut Answers, to: ReplyTo, query: &[u8]| {
             let place = answers.next();
             match ready.take().filter(|(asked, _)| asked[..] == *query) {
                 Some((_, Some(_))) => answers.push_read(to, reply),
                 Some((_, None)) => answers.fail(to, Outcome::Failed),
                 None if answers.refuses_unasked(to) => {}
-                None if answers.are_full() => return None,
+                None if answers.are_full() || answers.arena_bytes() >= arena_bytes_max => return None,
                 None => match answers.ask(to, attempts, |out| machine.query(query, false, out)) {
                     Ran::NeedsTask => {
                         *long = Some(query.into());
