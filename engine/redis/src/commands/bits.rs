@@ -155,6 +155,9 @@ fn bit_count(job: &mut Job<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
+/// BITPOS passes this many bytes at a time.
+const SEARCHED_BYTES: usize = 512;
+
 fn bit_pos(job: &mut Job<'_>) -> Result<(), Stop> {
     let (db, key) = (job.db, job.key(1)?);
     let wanted = match job.integer(2)? {
@@ -176,13 +179,16 @@ fn bit_pos(job: &mut Job<'_>) -> Result<(), Stop> {
     let invert = if wanted { 0 } else { u8::MAX };
     let [(from, before), (to, behind)] = edges(bits);
     let outside = |at| (if at == from { before } else { 0 }) | (if at == to { behind } else { 0 });
-    let search = value.each_window(keys, from..to + 1, |start, window| {
+    let search = |(start, window): (usize, &[u8])| {
         // The compiler makes this pass many times faster than the search.
         if window.iter().fold(0, |any, byte| any | (byte ^ invert)) == 0 {
             return Ok(());
         }
         let mut bytes = (start..).zip(window).map(|(at, byte)| (at, (byte ^ invert) & !outside(at)));
         bytes.find(|(_, byte)| *byte != 0).map_or(Ok(()), Err)
+    };
+    let search = value.each_window(keys, from..to + 1, |start, window| {
+        (start..).step_by(SEARCHED_BYTES).zip(window.chunks(SEARCHED_BYTES)).try_for_each(search)
     });
     let found = search.err().map(|(at, byte)| at as u64 * 8 + u64::from(byte.leading_zeros()));
     let behind = (!wanted && !has_end).then_some(value.length() as u64 * 8);

@@ -454,6 +454,11 @@ pub trait Keyspace: Parts {
     /// How many keys of database 0 a slot has.
     fn slot_len(&self, slot: u16) -> usize;
 
+    /// The sum of that over some slots.
+    fn slots_len(&self, slots: Range<u16>) -> usize {
+        slots.map(|slot| self.slot_len(slot)).sum()
+    }
+
     /// Notes under a number whether one of these keys changes, or one of the watch `previous`. No other replica knows of it.
     ///
     /// # Errors

@@ -103,6 +103,9 @@ pub(crate) fn random_key(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64, out
     }
 }
 
+/// A random pick passes this many slots at a time.
+const SLOTS_PER_STEP: u16 = 256;
+
 /// Picks a slot by how many keys it has, then the first key from a random hash on. So every key can come, though not all equally
 /// often. Of databases whose slots are not counted any slot may be picked.
 pub(crate) fn pick(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64) -> Option<&[u8]> {
@@ -111,7 +114,13 @@ pub(crate) fn pick(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64) -> Option
     let mut slot = slots.start;
     if db == 0 {
         let mut nth = rng.usize(..keys.len(db).max(1));
-        for candidate in slots {
+        while slots.end - slot > SLOTS_PER_STEP
+            && let Some(rest) = nth.checked_sub(keys.slots_len(slot..slot + SLOTS_PER_STEP))
+        {
+            (slot, nth) = (slot + SLOTS_PER_STEP, rest);
+        }
+        let left = slot..slots.end;
+        for candidate in left {
             slot = candidate;
             match nth.checked_sub(keys.slot_len(candidate)) {
                 None => break,
@@ -125,8 +134,7 @@ pub(crate) fn pick(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64) -> Option
     let from = Position::from_cursor(start.cursor() | u64::from(rng.u32(..)));
     let in_slot = keys.walk(db, from).take_while(|(position, _)| position.slot() == slot);
     let found = in_slot
-        .chain(keys.walk(db, start))
-        .chain(keys.walk(db, Position::slot_start(0)))
+        .chain([start, Position::slot_start(0)].into_iter().flat_map(|from| keys.walk(db, from)))
         .map(|(_, keys)| keys)
         .find(|keys| !keys.is_empty());
     // What is not in memory seems not to be there, and then this is asked again; and keys that have expired are still counted.

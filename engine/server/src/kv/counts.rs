@@ -124,6 +124,16 @@ impl Counts {
         self.databases[0].slot_lens.get(slot) as usize
     }
 
+    /// The same for some slots. Those of one whole partition are added up fastest.
+    pub(super) fn slots_len(&self, slots: Range<u16>) -> usize {
+        let start = usize::from(slots.start);
+        if !start.is_multiple_of(SLOTS) || slots.len() != SLOTS {
+            return slots.map(|slot| self.slot_len(slot)).sum();
+        }
+        let lens = self.databases[0].slot_lens.0.get(start / SLOTS).and_then(Option::as_ref);
+        lens.map_or(0, |lens| lens.iter().fold(0, |sum: usize, len| sum.wrapping_add(*len as usize)))
+    }
+
     /// Counts a key that was created or deleted.
     pub(super) fn count(&mut self, db: u8, position: Position, existed: bool, exists: bool) {
         if existed == exists {

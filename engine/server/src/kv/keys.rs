@@ -338,6 +338,10 @@ impl Keyspace for Kv {
         self.counts.slots()
     }
 
+    fn slots_len(&self, slots: Range<u16>) -> usize {
+        self.counts.slots_len(slots)
+    }
+
     fn slot_len(&self, slot: u16) -> usize {
         self.counts.slot_len(slot)
     }

@@ -99,10 +99,9 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
 fn count(job: &mut Job<'_>) -> Result<(), Stop> {
     let (at, names) = (job.key_in(1)?, &job.args[1..]);
     let (keys, out) = job.read()?;
-    match open(keys, at)?.cached_count().filter(|_| names.len() == 1) {
-        Some(cached) => reply::integer(out, cached),
-        None => reply::integer(out, estimate(&union(keys, at.0, names)?.0)),
-    }
+    let count =
+        if names.len() == 1 { open(keys, at)?.count()? } else { estimate(&union(keys, at.0, names)?.0) };
+    reply::integer(out, count);
     Ok(())
 }
 

@@ -62,10 +62,6 @@ impl<'a> Sketch<'a> {
         u64::from_le_bytes(self.0[CACHE].try_into().expect("eight bytes"))
     }
 
-    pub(super) fn cached_count(self) -> Option<i64> {
-        self.cache().try_into().ok()
-    }
-
     /// The bytes of the cache once a register has changed.
     pub(super) fn stale_cache(self) -> [u8; 8] {
         (self.cache() | STALE).to_le_bytes()
@@ -89,14 +85,41 @@ impl<'a> Sketch<'a> {
         if left == 0 { Ok(runs) } else { Err(CORRUPTED) }
     }
 
+    /// The registers of a dense sketch, eight at a time.
+    fn dense_registers(self) -> impl Iterator<Item = [u8; 8]> {
+        self.0[HEADER_BYTES..].as_chunks().0.iter().map(|&[a, b, c, d, e, f]| {
+            let halves = u64::from_le_bytes([a, b, c, 0, d, e, f, 0]);
+            let quarters = halves & 0x0000_0fff_0000_0fff | halves << 4 & 0x0fff_0000_0fff_0000;
+            (quarters & 0x003f_003f_003f_003f | quarters << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+        })
+    }
+
+    /// The count of its distinct elements.
+    pub(super) fn count(self) -> Result<i64, &'static str> {
+        if let Ok(cached) = self.cache().try_into() {
+            return Ok(cached);
+        }
+        let mut histogram = [0; 64];
+        if self.is_dense() {
+            histogram = histogram_of(self.dense_registers());
+        } else {
+            for Run { rank, len } in self.runs()? {
+                histogram[usize::from(rank)] += u32::try_from(len).expect("at most all registers");
+            }
+        }
+        Ok(estimate_by(&histogram))
+    }
+
     /// Raises each of `registers` to its value here.
     pub(super) fn merge_into(self, registers: &mut [u8]) -> Result<(), &'static str> {
         if self.is_dense() {
-            for (four, bytes) in registers.chunks_exact_mut(4).zip(self.0[HEADER_BYTES..].chunks_exact(3)) {
-                four.iter_mut()
-                    .zip(unpack(bytes))
-                    .for_each(|(register, rank)| *register = rank.max(*register));
-            }
+            let mut own = [0; REGISTERS];
+            own.as_chunks_mut()
+                .0
+                .iter_mut()
+                .zip(self.dense_registers())
+                .for_each(|(place, eight)| *place = eight);
+            registers.iter_mut().zip(&own).for_each(|(register, rank)| *register = (*rank).max(*register));
             return Ok(());
         }
         let mut at = 0;
@@ -121,8 +144,9 @@ impl<'a> Sketch<'a> {
         let mut out = [&self.0[..CACHE.start], &self.stale_cache()].concat();
         let is_sparse = may_be_sparse && write_sparse(registers, &mut out);
         if !is_sparse {
-            out.truncate(HEADER_BYTES);
-            registers.chunks_exact(4).for_each(|four| out.extend_from_slice(&pack(four)));
+            out.resize(DENSE_BYTES, 0);
+            let places = out[HEADER_BYTES..].as_chunks_mut().0.iter_mut();
+            places.zip(registers.as_chunks::<4>().0).for_each(|(place, four)| *place = pack(four));
         }
         out[ENCODING_AT] = is_sparse.into();
         out
@@ -157,11 +181,28 @@ fn write_sparse(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
     out.len() <= SPARSE_BYTES_MAX
 }
 
+/// The number of registers with each value.
+type Histogram = [u32; 64];
+
+/// Counts into eight tables, because the increments of one counter would wait for each other.
+fn histogram_of(registers: impl Iterator<Item = [u8; 8]>) -> Histogram {
+    let mut tables = [[0_u32; 64]; 8];
+    for eight in registers {
+        for (table, rank) in tables.iter_mut().zip(eight) {
+            let count = &mut table[usize::from(rank & 63)];
+            *count = count.wrapping_add(1);
+        }
+    }
+    std::array::from_fn(|rank| tables.iter().map(|table| table[rank]).sum())
+}
+
+pub(super) fn estimate(registers: &[u8]) -> i64 {
+    estimate_by(&histogram_of(registers.as_chunks().0.iter().copied()))
+}
+
 /// The count of distinct elements, by Ertl's improved raw estimator. It needs only operations that IEEE 754 defines exactly.
 #[expect(clippy::cast_possible_truncation, reason = "the number is rounded, and the cast saturates")]
-pub(super) fn estimate(registers: &[u8]) -> i64 {
-    let mut histogram = [0_u32; 256];
-    registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+fn estimate_by(histogram: &Histogram) -> i64 {
     let all = f64::from(1 << INDEX_BITS);
     let share = |rank: usize| f64::from(histogram[rank]) / all;
     let sum = (1..RANK_MAX).rev().fold(tau(1.0 - share(RANK_MAX)), |sum, rank| (sum + share(rank)) / 2.0)
@@ -173,14 +214,18 @@ pub(super) fn estimate(registers: &[u8]) -> i64 {
 fn sigma(x: f64) -> f64 {
     let terms =
         std::iter::successors(Some((x * x, 1.0)), |(power, weight)| Some((power * power, weight * 2.0)));
-    terms.take(64).fold(x, |sum, (power, weight)| sum + power * weight)
+    terms.take(64).take_while(|(power, _)| *power > 0.0).fold(x, |sum, (power, weight)| sum + power * weight)
 }
 
 /// The correction for full registers: a third of 1 - x minus the sum of (1 - x^(2^-k))^2 2^-k over k > 0.
 fn tau(x: f64) -> f64 {
     let terms =
         std::iter::successors(Some((x.sqrt(), 0.5)), |(root, weight)| Some((root.sqrt(), weight / 2.0)));
-    terms.take(64).fold(1.0 - x, |sum, (root, weight)| sum - (1.0 - root) * (1.0 - root) * weight) / 3.0
+    terms
+        .take(64)
+        .take_while(|(root, _)| *root < 1.0)
+        .fold(1.0 - x, |sum, (root, weight)| sum - (1.0 - root) * (1.0 - root) * weight)
+        / 3.0
 }
 
 /// Whether sketches of growing size read back from both encodings, and count within 5 %.
@@ -190,8 +235,10 @@ pub(super) fn self_test() -> bool {
         let (index, rank) = place(&count.to_le_bytes());
         registers[index] = registers[index].max(rank);
         let reads_back = |sparse| {
-            let mut back = vec![0; REGISTERS];
-            Sketch(&Sketch(EMPTY).with(&registers, sparse)).merge_into(&mut back).is_ok() && back == registers
+            let (string, mut back) = (Sketch(EMPTY).with(&registers, sparse), vec![0; REGISTERS]);
+            Sketch(&string).merge_into(&mut back).is_ok()
+                && back == registers
+                && Sketch(&string).count() == Ok(estimate(&registers))
         };
         count.count_ones() > 1
             || reads_back(true) && reads_back(false) && (estimate(&registers) - count).abs() <= 1 + count / 20

@@ -126,15 +126,33 @@ impl<'k> StoredString<'k> {
     pub(crate) fn count_ones(self, parts: &dyn Parts, range: Range<usize>) -> usize {
         let ones = |bytes: &[u8]| {
             pulse::work(1 + bytes.len() as u64 / 64);
-            let (words, rest) = bytes.as_chunks();
-            let words = words.iter().map(|word| u64::from_le_bytes(*word).count_ones());
-            words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
+            count_ones(bytes)
         };
         match self {
             StoredString::Small(bytes) => ones(&bytes[range]),
             StoredString::Large(large) => large.runs(parts, range).map(|(_, run)| ones(run)).sum(),
         }
     }
+}
+
+/// The number of set bits. Carry-save adders reduce seven words to three first, since x86-64 has no instruction that counts in all models.
+fn count_ones(bytes: &[u8]) -> usize {
+    const LANES: usize = 16;
+    let add = |a: u64, b: u64, c: u64| (a ^ b ^ c, a & b | (a ^ b) & c);
+    let (words, rest) = bytes.as_chunks::<8>();
+    let (blocks, words) = words.as_chunks::<{ 7 * LANES }>();
+    let of_lane = |block: &[[u8; 8]; 7 * LANES], lane: usize| {
+        let word = |row: usize| u64::from_le_bytes(block[row * LANES + lane]);
+        let (left, right) = (add(word(0), word(1), word(2)), add(word(3), word(4), word(5)));
+        let (ones, carries) = add(left.0, right.0, word(6));
+        let (twos, fours) = add(left.1, right.1, carries);
+        ones.count_ones() as usize + 2 * twos.count_ones() as usize + 4 * fours.count_ones() as usize
+    };
+    // A sum that checks for overflow is not vectorised.
+    (blocks.iter().map(|block| (0..LANES).map(|lane| of_lane(block, lane)).fold(0, usize::wrapping_add)))
+        .chain(words.iter().map(|word| u64::from_le_bytes(*word).count_ones() as usize))
+        .chain(rest.iter().map(|byte| byte.count_ones() as usize))
+        .fold(0, usize::wrapping_add)
 }
 
 /// The head of a string in parts. Its methods change parts at once, so a changed one must be saved.
@@ -178,12 +196,19 @@ impl LargeString {
     pub fn write_at(&mut self, keys: &mut (impl Keyspace + ?Sized), offset: usize, bytes: &[u8]) {
         let (end, mut encoded) = (offset + bytes.len(), Vec::new());
         for index in indexes(&(offset..end)) {
-            pulse::work(STRING_PART_BYTES as u64 / 256);
-            let (start, mut plain) = (index * STRING_PART_BYTES, [0; STRING_PART_BYTES]);
-            let old = self.part(keys, index).unwrap_or_default();
-            decode_part(old).for_each(|(at, run)| plain[at..at + run.len()].copy_from_slice(run));
+            let (start, old) = (index * STRING_PART_BYTES, self.part(keys, index).unwrap_or_default());
             let (from, to) = (start.max(offset), end.min(start + STRING_PART_BYTES));
-            plain[from - start..to - start].copy_from_slice(&bytes[from - offset..to - offset]);
+            let new = &bytes[from - offset..to - offset];
+            if let Some(place) = place_in_run(old, from - start, new) {
+                if old[place.clone()] != *new {
+                    keys.splice_part(self.extent.id, number_of(index), place, new);
+                }
+                continue;
+            }
+            pulse::work(STRING_PART_BYTES as u64 / 256);
+            let mut plain = [0; STRING_PART_BYTES];
+            decode_part(old).for_each(|(at, run)| plain[at..at + run.len()].copy_from_slice(run));
+            plain[from - start..to - start].copy_from_slice(new);
             encode_part(&plain, &mut encoded);
             if old != encoded {
                 let old_len = old.len();
@@ -252,6 +277,13 @@ fn encode_part(plain: &[u8; STRING_PART_BYTES], out: &mut Vec<u8>) {
         put_number(out, 8 * start as u64);
         pack::put(out, words[start..at].as_flattened());
     }
+}
+
+/// Where `new` bytes at an offset stand in an encoded part, if they leave its runs as they are: they lie in one, and none is zero.
+fn place_in_run(part: &[u8], offset: usize, new: &[u8]) -> Option<Range<usize>> {
+    let (at, run) = decode_part(part).find(|(at, run)| offset + new.len() <= at + run.len())?;
+    let start = run.as_ptr().addr() - part.as_ptr().addr() + offset.checked_sub(at)?;
+    (!new.contains(&0)).then_some(start..start + new.len())
 }
 
 fn decode_part(part: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {

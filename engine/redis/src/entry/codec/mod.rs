@@ -155,12 +155,13 @@ pub fn may_take_long(request: &[u8]) -> bool {
     match *request {
         [op::SET | op::SET_NX | op::GET_DEL | op::APPEND | op::SET_RANGE | op::INCR_BY, ..]
         | [op::GET | op::GET_RANGE | op::TYPE | op::STR_LEN, ..]
+        | [op::DEL | op::EXISTS, 1, ..]
         | [op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, args, ..] => {
             let spec =
                 Registry::spec(u16::from_le_bytes([low, high])).filter(|_| request.len() <= BRIEF_BYTES_MAX);
             !spec.is_some_and(|spec| match (spec.cost, args) {
-                (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) => spec.has(Flag::Fast),
+                (Cost::Light | Cost::Gives, _) | (Cost::Pops, 1) | (Cost::Edits, 2) => spec.has(Flag::Fast),
                 (cost, _) => matches!(cost, Cost::ExtendsBytes),
             })
         }
