@@ -1,4 +1,4 @@
-//! The tools' own RESP2 codec: requests out, replies in, nothing copied.
+//! The tools' own RESP codec: requests out, replies in, nothing copied. A reply of RESP3 is read as its counterpart in RESP2.
 //!
 //! It shares no code with the server's codec, so that a mistake in one is not hidden by the same mistake in the other.
 
@@ -50,7 +50,7 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// The peer does not speak RESP2, or the stream lost its frame: the connection is of no more use.
+/// The peer does not speak RESP, or the stream lost its frame: the connection is of no more use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the server's reply is not RESP: {0}")]
 pub struct BadReply(&'static str);
@@ -79,12 +79,26 @@ fn decode_at(input: &[u8], depth: usize) -> Result<Option<(Reply<'_>, usize)>, B
         b':' => Reply::Integer(integer(line)?),
         b'_' => Reply::Null,
         b'$' => return bulk(input, line, after),
-        b'*' => return array(input, line, after, depth),
+        b'*' | b'~' => return array(input, length(line)?, after, depth),
+        b'%' => return array(input, length(line)?.map(|pairs| pairs.saturating_mul(2)), after, depth),
+        b',' | b'(' => Reply::Bulk(line),
+        b'#' => Reply::Integer((line == b"t").into()),
+        b'=' | b'!' => return Ok(bulk(input, line, after)?.map(|(text, end)| (of_text(kind, text), end))),
         _ => return Err(BadReply("unknown type byte")),
     };
     Ok(Some((reply, after)))
 }
 
+/// RESP3's long error, or its verbatim string without the format that begins it.
+fn of_text(kind: u8, text: Reply<'_>) -> Reply<'_> {
+    match (kind, text) {
+        (b'!', Reply::Bulk(error)) => Reply::Error(error),
+        (_, Reply::Bulk([_, _, _, b':', rest @ ..])) => Reply::Bulk(rest),
+        _ => text,
+    }
+}
+
+#[inline]
 fn bulk<'a>(input: &'a [u8], line: &[u8], start: usize) -> Result<Option<(Reply<'a>, usize)>, BadReply> {
     let Some(len) = length(line)? else { return Ok(Some((Reply::Null, start))) };
     if len > BULK_BYTES_MAX {
@@ -97,16 +111,16 @@ fn bulk<'a>(input: &'a [u8], line: &[u8], start: usize) -> Result<Option<(Reply<
     }
 }
 
-fn array<'a>(
-    input: &'a [u8],
-    line: &[u8],
+fn array(
+    input: &[u8],
+    count: Option<usize>,
     start: usize,
     depth: usize,
-) -> Result<Option<(Reply<'a>, usize)>, BadReply> {
+) -> Result<Option<(Reply<'_>, usize)>, BadReply> {
     if depth == DEPTH_MAX {
         return Err(BadReply("arrays nested too deeply"));
     }
-    let Some(count) = length(line)? else { return Ok(Some((Reply::Null, start))) };
+    let Some(count) = count else { return Ok(Some((Reply::Null, start))) };
     let mut position = start;
     for _ in 0..count {
         let Some((_, consumed)) = decode_at(&input[position..], depth + 1)? else { return Ok(None) };
@@ -195,6 +209,18 @@ mod tests {
         assert_eq!(whole(b"$-1\r\n"), Reply::Null);
         assert_eq!(whole(b"*-1\r\n"), Reply::Null);
         assert_eq!(whole(b"_\r\n"), Reply::Null);
+    }
+
+    #[test]
+    fn replies_of_resp3_are_read_as_those_of_resp2() {
+        assert_eq!(whole(b",1.5\r\n"), Reply::Bulk(b"1.5"));
+        assert_eq!(whole(b"(12345678901234567890\r\n"), Reply::Bulk(b"12345678901234567890"));
+        assert_eq!([whole(b"#t\r\n"), whole(b"#f\r\n")], [Reply::Integer(1), Reply::Integer(0)]);
+        assert_eq!(whole(b"=6\r\ntxt:ab\r\n"), Reply::Bulk(b"ab"));
+        assert_eq!(whole(b"!6\r\nERR no\r\n"), Reply::Error(b"ERR no"));
+        assert_eq!(whole(b"%1\r\n+a\r\n:1\r\n"), whole(b"*2\r\n+a\r\n:1\r\n"));
+        assert_eq!(whole(b"~1\r\n+a\r\n"), whole(b"*1\r\n+a\r\n"));
+        assert_eq!(decode(b"%1\r\n+a\r\n"), Ok(None));
     }
 
     #[test]
