@@ -203,6 +203,14 @@ impl Distribution {
         self.buckets.iter().sum()
     }
 
+    /// The durations that were added after `earlier`.
+    pub(crate) fn since(&self, earlier: &Distribution) -> Distribution {
+        Distribution {
+            buckets: std::array::from_fn(|at| self.buckets[at].saturating_sub(earlier.buckets[at])),
+            total_us: self.total_us.saturating_sub(earlier.total_us),
+        }
+    }
+
     /// The bucket bound that `percent` percent of the durations are within; 0 without durations.
     pub(crate) fn within(&self, percent: u64) -> u64 {
         let wanted = (self.count() * percent).div_ceil(100);

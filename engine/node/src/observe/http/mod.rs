@@ -84,8 +84,9 @@ fn run(listener: &TcpListener, site: &Arc<Site>) {
     let (serving, has_ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         let keep_history = move || {
+            let mut meter = runtime::CoreMeter::default();
             while has_ended.recv_timeout(history::INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                site.history.sample(&site.directory);
+                site.history.sample(&site.directory, &mut meter);
             }
         };
         if let Err(error) =

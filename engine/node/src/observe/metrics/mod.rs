@@ -1,7 +1,7 @@
 //! The metrics of a whole node: those of its shards joined, and its own.
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod text;
 
 use std::sync::atomic::Ordering;

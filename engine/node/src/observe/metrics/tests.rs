@@ -10,7 +10,7 @@ use crate::base::placement::Placement;
 use crate::metrics::PerSecond;
 use crate::observe::metrics::*;
 
-fn node(shards: u16) -> Directory {
+pub(crate) fn node(shards: u16) -> Directory {
     let addresses = AddressBook::new(NodeId(1), Vec::new(), Arc::new(SystemNames));
     Directory::new(
         NodeId(1),
