@@ -48,7 +48,7 @@ pub(crate) enum Chosen {
     /// Run one node of a cluster, or without arguments a single node for trying
     Serve(Box<settings::ServeArgs>),
     /// Load a RESP server (ringraft, Redis, any other) and measure it
-    Bench(Box<With<bench::BenchArgs, bench::SweepArgs>>),
+    Bench(Box<With<bench::BenchArgs, bench::MoreArgs>>),
     /// Load three local nodes, kill one half way, and show that nothing was lost
     Demo(With<demo::DemoArgs, demo::Story>),
     /// Run a local cluster until Ctrl-C

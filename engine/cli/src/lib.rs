@@ -110,7 +110,7 @@ fn run(log: &str, access: access::AccessArgs, command: Chosen, matches: &ArgMatc
     access::set(&access::AccessArgs { tls, ..access })?;
     match command {
         Chosen::Serve(_) => unreachable!("it has returned"),
-        Chosen::Bench(flags) => bench::run_with(&flags.0, flags.1.factor()),
+        Chosen::Bench(flags) => bench::run_with(&flags.0, &flags.1),
         Chosen::Demo(With(args, story)) => demo::run_with(&args, story),
         Chosen::Dev(With(args, seed)) => dev::run_with(&args, &seed.0),
         Chosen::Status(With(args, question)) => status::answer(&args, question),

@@ -15,13 +15,16 @@ mod driver;
 mod plan;
 mod results;
 
-pub use driver::run::{LoadError, measure, run};
-pub use driver::sweep::sweep;
+pub use driver::run::{LoadError, measure, probe_with, record, run};
+pub use driver::sweep::{sweep, sweep_with};
 #[doc(hidden)]
 pub use driver::{routes, run::probe};
+pub use plan::options::{Options, Protocol};
 pub use plan::requests::Requests;
+pub use plan::values::Variety;
 pub use plan::workload::{Bound, Pace, Phase, Progress, Workload};
 pub use plan::{commands, keys, ledger, schedule, verdict, workload, ycsb};
 pub use results::findings::Findings;
+pub use results::recording::Recording;
 pub use results::report::Report;
-pub use results::{curve, findings, gaps, report, stats, timeline};
+pub use results::{curve, findings, gaps, report, spread, stats, timeline};

@@ -8,14 +8,14 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use testkit::client::{Client, Value as Reply};
 
-fn ringraft(arguments: &[&str]) -> Output {
+pub(crate) fn ringraft(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringraft"));
     command.args(arguments).stdin(Stdio::null());
     command.output().unwrap()
 }
 
 #[track_caller]
-fn fails(arguments: &[&str], code: i32, words: &[&str]) {
+pub(crate) fn fails(arguments: &[&str], code: i32, words: &[&str]) {
     let output = ringraft(arguments);
     let message = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{message}");
@@ -84,15 +84,15 @@ fn the_demo_refuses_a_directory_with_something_in_it() {
 }
 
 /// A Redis of its own for one test.
-struct Redis {
+pub(crate) struct Redis {
     process: Child,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     _scratch: tempfile::TempDir,
 }
 
 impl Redis {
     /// None, with a notice, where Redis is not installed.
-    fn start() -> Option<Redis> {
+    pub(crate) fn start() -> Option<Redis> {
         loop {
             let scratch = tempfile::tempdir().unwrap();
             let address: SocketAddr = ([127, 0, 0, 1], testkit::process::free_ports(1)).into();
@@ -133,18 +133,18 @@ impl Redis {
         false
     }
 
-    fn ask(&self, line: &str) -> Reply {
+    pub(crate) fn ask(&self, line: &str) -> Reply {
         Client::connect(self.address, Duration::from_secs(30)).unwrap().line(line).unwrap()
     }
 
     /// How often it has run a command.
-    fn calls(&self, command: &str) -> u64 {
+    pub(crate) fn calls(&self, command: &str) -> u64 {
         let info = self.ask("INFO commandstats").text().unwrap();
         let rest = info.split_once(&format!("cmdstat_{command}:calls="));
         rest.map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
     }
 
-    fn bench(&self, arguments: &[&str]) -> Value {
+    pub(crate) fn bench(&self, arguments: &[&str]) -> Value {
         let target = format!("--target={}", self.address);
         let output = ringraft(&[&["bench", "--json", "--warmup=0s", &target], arguments].concat());
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -190,7 +190,7 @@ fn redis_is_not_taken_for_what_it_is_not() {
 }
 
 /// How many operations of a kind a report counts.
-fn operations(report: &Value, name: &str) -> u64 {
+pub(crate) fn operations(report: &Value, name: &str) -> u64 {
     let found = report["operations"].as_array().unwrap().iter().find(|operation| operation["name"] == name);
     found.map_or(0, |operation| operation["requests"].as_u64().unwrap())
 }
@@ -253,10 +253,14 @@ fn a_report_shows_all_sides_and_no_password() {
     for words in ["Redis ", "other at 127.0.0.1:", "SET k &lt;script&gt;", "-n=500", "p99.9", "Linux"] {
         assert!(page.contains(words), "{page} lacks {words:?}");
     }
-    for words in ["sesame", "<script", "src=", "href=", "NaN"] {
+    for words in ["sesame", "<script", "src=", "href=", "NaN", "role=\"alert"] {
         assert!(!page.contains(words), "{page} has {words:?}");
     }
-    assert_eq!(page.matches("<polyline").count(), 4, "throughput and latency of each side");
+    assert_eq!(
+        page.matches("<polyline").count(),
+        8,
+        "each side has its throughput and three lines of latency"
+    );
 }
 
 #[test]

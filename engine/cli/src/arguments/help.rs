@@ -28,6 +28,10 @@ const HEADINGS: [(&str, &[(&str, &str)]); 2] = [
             ("verify", "Results"),
             ("arrival", "The load"),
             ("sweep", "Finding the highest rate"),
+            ("random_values", "Values"),
+            ("shares", "Commands"),
+            ("runs", "Results"),
+            ("key_prefix", "Several machines"),
         ],
     ),
 ];
@@ -48,6 +52,8 @@ const EXAMPLES: [(&str, &[&str]); 19] = [
         &[
             "bench --load --connections 64 --pipeline 16",
             "bench --rate 10000 --versus redis=127.0.0.1:6379 --report report.html",
+            "bench --value 100 --value-max 4KiB --compressible 50 --runs 5",
+            "bench --merge one.json two.json --report report.html",
         ],
     ),
     ("demo", &["demo", "demo --grow"]),

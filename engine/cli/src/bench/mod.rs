@@ -1,43 +1,39 @@
 //! `ringraft bench`: load any RESP server and measure it.
 
 mod chart;
+mod comparison;
 mod html;
+mod more;
+mod saved;
+mod server;
 mod setting;
+mod show;
 mod side;
 mod single;
 mod sweep;
 
+pub(crate) use more::MoreArgs;
 pub use side::Side;
-pub(crate) use sweep::SweepArgs;
 #[doc(hidden)]
 pub use {html::escape, setting::machine};
 
 use crate::arguments::settings::Address;
-use crate::process::progress::Bar;
-use crate::process::signals;
 use clap::Args;
 use clap::builder::ArgPredicate;
+use comparison::Comparison;
 use load::commands::Command;
 use load::keys::Distribution;
 use load::ledger::VALUE_BYTES_MIN;
 use load::schedule::Arrival;
 use load::ycsb::{self, Core, Ycsb};
-use load::{self, Bound, LoadError, Pace, Progress, Requests, Workload};
-use side::{Measured, Outcome};
-use std::io;
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use load::{self, Bound, LoadError, Pace, Requests, Workload};
+use std::path::PathBuf;
 use std::time::Duration;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
-use tool::terminal::{output, quantity};
+use tool::terminal::quantity;
 
 /// The default number of unanswered requests per connection with a fixed rate.
 const PIPELINE_OPEN: usize = 64;
-
-/// The load client's way to measure one side, given an observer of its progress.
-type Method<'a, T> =
-    &'a dyn Fn(&Workload, &Requests, &mut dyn FnMut(&Progress) -> ControlFlow<()>) -> Result<T, LoadError>;
 
 /// Flags of `ringraft bench`.
 #[derive(Debug, Clone, Args)]
@@ -63,7 +59,7 @@ pub struct BenchArgs {
     /// With --ycsb: the records are there already
     #[arg(long, requires = "ycsb", conflicts_with = "load")]
     pub no_load: bool,
-    /// This command instead of GET and SET; may be repeated. Placeholders: `__key__`, `__rand_int__`, `__data__`
+    /// This command instead of GET and SET; may be repeated. Placeholders: `__key__`, `__rand_int__`, `__rand_int_MIN_MAX__`, `__data__`
     #[arg(long, conflicts_with_all = ["reads", "verify"])]
     pub command: Vec<Command>,
     /// The shares of the commands, such as 1:9 [default: equal]
@@ -128,7 +124,7 @@ pub struct BenchArgs {
     /// Print JSON
     #[arg(long)]
     pub json: bool,
-    /// Also write a self-contained HTML page: throughput over time, latency percentiles, machine and command
+    /// Also write a self-contained HTML page: throughput and latency over time, percentiles, machine and command
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
 }
@@ -211,132 +207,43 @@ impl BenchArgs {
 /// [`Exit::Usage`], [`Exit::Unavailable`]; [`Exit::Failed`] when the server refuses the load; and what
 /// [`Report::judge`](load::Report::judge) says.
 pub fn run(args: &BenchArgs) -> Result<(), Failure> {
-    run_with(args, None)
+    run_with(args, &MoreArgs::default())
 }
 
-/// [`run`], as a sweep if there is a factor.
-pub(crate) fn run_with(args: &BenchArgs, sweep_factor: Option<f64>) -> Result<(), Failure> {
-    let Some(factor) = sweep_factor else { return compare(args, None, &load::measure) };
-    let args = BenchArgs { rate: args.rate.or(Some(sweep::FIRST_RATE)), ..args.clone() };
-    compare(&args, sweep_factor, &|workload, requests, observer| {
-        load::sweep(workload, requests, factor, observer)
-    })
-}
-
-/// Measures all sides by `method`, and reports them.
-fn compare<T: Outcome>(
-    args: &BenchArgs,
-    sweep_factor: Option<f64>,
-    method: Method<'_, T>,
-) -> Result<(), Failure> {
-    let requests = args.requests()?;
+/// [`run`] with all flags.
+pub(crate) fn run_with(args: &BenchArgs, more: &MoreArgs) -> Result<(), Failure> {
     if let Some(path) = &args.report {
-        try_writing(path).map_err(|error| Failure::usage(unwritable(path, &error)))?;
-    }
-    // All sides are probed first, so that a wrong address costs no measurement.
-    let mut planned = Vec::new();
-    for side in [Side { name: None, targets: args.target.clone() }].iter().chain(&args.versus) {
-        let workload = args.workload(&side.targets)?;
-        let (mut server, _) = load::probe(&workload, &requests).map_err(failure)?;
-        planned.push((side.title(&mut server), workload, side::is_ringraft(&mut server)));
-    }
-    let mut sides = Vec::new();
-    let outcome = measure(&planned, &requests, method, &mut sides);
-    if !sides.is_empty() {
-        print(&sides, args.json)?;
-        if let Some(path) = &args.report {
-            let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-            let title = setting::title(&planned[0].1, &requests);
-            let mut load = setting::load(&planned[0].1, &requests, sweep_factor);
-            load.extend(
-                sides
-                    .iter()
-                    .filter_map(|side| Some(("groups", format!("{}: {}", side.server, side.groups_text()?)))),
-            );
-            load.extend(sides.iter().flat_map(|side| {
-                side.cores.iter().map(|text| ("cores", format!("{}: {text}", side.server)))
-            }));
-            let page = html::page(&title, &setting::command(arguments), &load, &T::body(&sides));
-            std::fs::write(path, page).map_err(|error| Failure::failed(unwritable(path, &error)))?;
+        if more.save.iter().chain(&more.merge).any(|saved| saved == path) {
+            return Err(Failure::usage(format!(
+                "--report {} is also the file of a saved run",
+                path.display()
+            )));
         }
+        show::try_writing("--report", path)?;
     }
-    outcome?;
-    sides.iter().try_for_each(|side| side.findings.judge())
-}
-
-/// Measures one side after the other into `sides`, until one fails or is interrupted.
-fn measure<T>(
-    planned: &[(String, Workload, bool)],
-    requests: &Requests,
-    method: Method<'_, T>,
-    sides: &mut Vec<Measured<T>>,
-) -> Result<(), Failure> {
-    let interrupted = signals::interrupted().exit(Exit::Failed)?;
-    for (server, workload, is_ringraft) in planned {
-        let before = side::groups(&workload.targets, *is_ringraft);
-        let sample = crate::cluster::cores::Sample::of(if *is_ringraft { &workload.targets } else { &[] });
-        let mut bar = Bar::new();
-        let outcome = method(workload, requests, &mut |progress| {
-            bar.show(progress);
-            if interrupted.load(Ordering::Relaxed) {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+    if !more.merge.is_empty() {
+        return saved::merge(args, &more.merge);
+    }
+    if let Some(path) = &more.save {
+        show::try_writing("--save", path)?;
+    }
+    let args =
+        BenchArgs { rate: args.rate.or(more.sweep_factor.and(Some(sweep::FIRST_RATE))), ..args.clone() };
+    let (requests, options) = (args.requests()?, more.options(args.value)?);
+    let mut comparison = Comparison::plan(&args, more, &requests, &options)?;
+    if let Some(factor) = more.sweep_factor {
+        return comparison.run(&mut |workload, observer| {
+            load::sweep_with(workload, &requests, &options, factor, observer)
         });
-        bar.clear();
-        let groups = before.and_then(|before| Some([before, side::groups(&workload.targets, true)?]));
-        sides.push(Measured {
-            server: server.clone(),
-            groups,
-            cores: sample.since(),
-            findings: outcome.map_err(failure)?,
-        });
-        if interrupted.load(Ordering::Relaxed) {
-            break;
-        }
     }
-    Ok(())
-}
-
-/// Prints at least one side. As JSON the first one is the top level.
-fn print<T: Outcome>(sides: &[Measured<T>], json: bool) -> Result<(), Failure> {
-    #[derive(serde::Serialize)]
-    struct Json<'a, T> {
-        #[serde(flatten)]
-        first: &'a Measured<T>,
-        versus: &'a [Measured<T>],
+    let mut recording = None;
+    let outcome = comparison.run(&mut |workload, observer| {
+        Ok(recording.insert(load::record(workload, &requests, &options, observer)?).findings())
+    });
+    if let Some((path, recording)) = more.save.as_ref().zip(recording) {
+        comparison.saved(recording).write(path)?;
     }
-    let (first, versus) = (&sides[0], &sides[1..]);
-    if json {
-        return output::print_json(&Json { first, versus });
-    }
-    if !versus.is_empty() {
-        output::print(&first.server)?;
-    }
-    output::print(first.text())?;
-    for side in versus {
-        output::print(format!("\n{}\n{}", side.server, side.text()))?;
-        if let Some(ratio) = side.ratio_to(first) {
-            output::print(format!(
-                "{ratio:.2} times the {} of {}",
-                side.findings.headline().0,
-                first.server
-            ))?;
-        }
-    }
-    Ok(())
-}
-
-/// Finds out whether a file can be written, and leaves it as it was.
-fn try_writing(path: &Path) -> io::Result<()> {
-    let is_new = path.symlink_metadata().is_err();
-    std::fs::File::options().append(true).create(true).open(path)?;
-    if is_new { std::fs::remove_file(path) } else { Ok(()) }
-}
-
-fn unwritable(path: &Path, error: &io::Error) -> String {
-    format!("--report {}: {error}", path.display())
+    outcome
 }
 
 /// The exit code of a run that did not take place.

@@ -1,11 +1,38 @@
 //! The setting of a run, for its report: the command, the load, the machine.
 
 use load::keys::Distribution;
-use load::{Pace, Requests, Workload};
+use load::{Options, Pace, Protocol, Requests, Variety, Workload};
+use serde::{Deserialize, Serialize};
 use tool::terminal::quantity::grouped;
 
 /// Names and values.
 pub(super) type Facts = Vec<(&'static str, String)>;
+
+/// What a report says beside the results.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Setting {
+    /// The requests in a few words.
+    pub(super) title: String,
+    pub(super) load: Vec<(String, String)>,
+    pub(super) machine: Vec<(String, String)>,
+}
+
+impl Setting {
+    /// The setting of a load that this machine sends.
+    pub(super) fn new(
+        workload: &Workload,
+        requests: &Requests,
+        options: &Options,
+        sweep_factor: Option<f64>,
+    ) -> Setting {
+        let owned = |facts: Facts| facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        Setting {
+            title: title(workload, requests, options),
+            load: owned(load(workload, requests, options, sweep_factor)),
+            machine: owned(machine()),
+        }
+    }
+}
 
 /// The command line as a shell takes it, without the password.
 pub(super) fn command(mut arguments: impl Iterator<Item = String>) -> String {
@@ -22,8 +49,7 @@ pub(super) fn command(mut arguments: impl Iterator<Item = String>) -> String {
     words.join(" ")
 }
 
-/// The requests in a few words.
-pub(super) fn title(workload: &Workload, requests: &Requests) -> String {
+fn title(workload: &Workload, requests: &Requests, options: &Options) -> String {
     match requests {
         Requests::Strings => {
             format!("{} % GET, {} % SET", workload.reads_percent, 100 - workload.reads_percent)
@@ -32,13 +58,16 @@ pub(super) fn title(workload: &Workload, requests: &Requests) -> String {
             let measured = commands.iter().filter(|(_, weight)| *weight > 0);
             measured.map(|(command, _)| command.to_string()).collect::<Vec<_>>().join(", ")
         }
-        Requests::Ycsb(ycsb) => format!("YCSB workload {:?}", ycsb.core),
+        Requests::Ycsb(ycsb) => match options.ycsb.shares {
+            None => format!("YCSB workload {:?}", ycsb.core),
+            Some(shares) => format!("YCSB with {shares}"),
+        },
         _ => "other requests".to_owned(),
     }
 }
 
 /// The load, defaults included.
-pub(super) fn load(workload: &Workload, requests: &Requests, sweep_factor: Option<f64>) -> Facts {
+fn load(workload: &Workload, requests: &Requests, options: &Options, sweep_factor: Option<f64>) -> Facts {
     let distribution = match workload.distribution {
         Distribution::Uniform => "uniform".to_owned(),
         Distribution::Zipf { exponent } => format!("Zipf with exponent {exponent}"),
@@ -53,14 +82,34 @@ pub(super) fn load(workload: &Workload, requests: &Requests, sweep_factor: Optio
             format!("{per_second} per second{steps} ({arrival:?}); latency from the due time")
         }
     };
+    let prefix = if matches!(requests, Requests::Commands(_)) { "" } else { &workload.key_prefix };
     vec![
         ("keys", format!("{}, {distribution}{latest}", grouped(workload.keys))),
-        ("values", format!("{} bytes", grouped(workload.value_bytes as u64))),
+        ("first key", format!("{prefix}{:012}", options.first_key)),
+        ("values", values(workload, requests, options)),
+        ("protocol", if options.protocol == Protocol::Resp3 { "RESP3" } else { "RESP2" }.to_owned()),
         ("connections", format!("{}, pipeline {}", workload.connections, workload.pipeline)),
         ("threads", workload.threads.to_string()),
         ("pace", pace),
         ("warm-up", format!("{:?}", workload.warmup)),
     ]
+}
+
+fn values(workload: &Workload, requests: &Requests, options: &Options) -> String {
+    let min = grouped(workload.value_bytes as u64);
+    let each = match options.variety {
+        None => format!("{min} bytes that never change"),
+        Some(Variety { bytes_max, compressible_percent }) => {
+            let max = grouped(bytes_max as u64);
+            let sizes = if max == min { min } else { format!("{min} to {max}") };
+            format!("{sizes} random bytes, {compressible_percent} % compressible")
+        }
+    };
+    if matches!(requests, Requests::Ycsb(_)) {
+        format!("{} fields of {each}", options.ycsb.fields)
+    } else {
+        each
+    }
 }
 
 /// The machine of the load client, as far as the system tells.

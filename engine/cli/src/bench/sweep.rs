@@ -6,7 +6,7 @@ use super::side::{Measured, Outcome};
 use crate::arguments::added::Added;
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
-use load::curve::{COLUMNS, Curve};
+use load::curve::{COLUMNS, Curve, Step};
 use load::report::{Percentiles, Report, whole};
 use tool::terminal::exit::Failure;
 
@@ -38,6 +38,26 @@ impl Outcome for Curve {
 
     fn headline(&self) -> (&'static str, Option<f64>) {
         ("highest rate kept", self.kept_per_second)
+    }
+
+    fn figure(&self, value: f64) -> String {
+        format!("{}/s", whole(value))
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interrupted
+    }
+
+    // Saturated steps are the aim of a sweep, so they are no warning while some rate is kept.
+    fn warnings(&self) -> Vec<String> {
+        let of_step = |step: &Step| {
+            let rate = whole(step.offered_per_second);
+            let unpaced = Report { open_loop: None, ..step.findings.report.clone() };
+            unpaced.warnings().into_iter().map(move |text| format!("at {rate} per second: {text}"))
+        };
+        let none_kept = self.knee.is_none() && !self.steps.is_empty();
+        let saturated = none_kept.then(|| "SATURATED: no rate was kept".to_owned());
+        saturated.into_iter().chain(self.steps.iter().flat_map(of_step)).collect()
     }
 
     fn judge(&self) -> Result<(), Failure> {

@@ -136,6 +136,7 @@ impl Worker {
             Class::Write => &mut self.stats.writes,
         };
         class.record(operation.due_ns, sent_ns, now_ns);
+        self.recent.add(now_ns.saturating_sub(operation.due_ns), 1);
         if !self.failures[operation.class as usize].is_empty() {
             let slot = self.slot_of(operation);
             let served = self.failures[operation.class as usize].take_served(slot);
@@ -153,6 +154,7 @@ impl Worker {
 
     /// Enters the latency of requests that failed or were never sent.
     pub(crate) fn count_unserved(&mut self, class: Class, kind: usize, wait: Wait) {
+        self.recent.add(wait.until_ns.saturating_sub(wait.due_ns), wait.requests);
         match class {
             Class::Read => self.stats.reads.record_unserved(wait),
             Class::Write => self.stats.writes.record_unserved(wait),

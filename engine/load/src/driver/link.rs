@@ -1,5 +1,6 @@
 //! One connection: its socket, its unsent bytes and its unanswered requests.
 
+use crate::plan::options::Protocol;
 use crate::plan::source::Operation;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
@@ -7,6 +8,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use tool::connection::access::{self, Stream};
+use tool::connection::resp;
 
 /// A first receive buffer; it grows with the largest reply.
 const INPUT_BYTES: usize = 64 << 10;
@@ -19,7 +21,7 @@ const CONNECT_NS_MAX: u64 = 1_000_000_000;
 /// A request that was put into the connection and is not answered.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InFlight {
-    /// None: a login, or CLUSTER SLOTS.
+    /// None: a login, HELLO or CLUSTER SLOTS.
     pub(crate) operation: Option<Operation>,
     pub(crate) sent_ns: u64,
 }
@@ -111,7 +113,7 @@ impl Link {
     ///
     /// # Errors
     /// The connection was refused.
-    pub(crate) fn connected(&mut self) -> io::Result<()> {
+    pub(crate) fn connected(&mut self, protocol: Protocol) -> io::Result<()> {
         let (State::Connecting { since_ns }, Some(stream)) = (self.state, &self.stream) else {
             return Ok(());
         };
@@ -127,6 +129,10 @@ impl Link {
                 self.rest_until_ns = 0;
                 if !access::login().is_empty() {
                     self.out.extend_from_slice(access::login());
+                    self.in_flight.push_back(InFlight { operation: None, sent_ns: since_ns });
+                }
+                if protocol == Protocol::Resp3 {
+                    resp::encode(&mut self.out, &[b"HELLO", b"3"]);
                     self.in_flight.push_back(InFlight { operation: None, sent_ns: since_ns });
                 }
                 Ok(())

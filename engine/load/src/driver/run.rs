@@ -3,14 +3,16 @@
 use super::routes::{self, Owners};
 use super::worker::{Shared, Worker};
 use crate::plan::keys::Picker;
+use crate::plan::options::{Options, Protocol};
 use crate::plan::requests::Requests;
 use crate::plan::schedule::Schedule;
 use crate::plan::source::{Class, Mix, Source, Sweep};
 use crate::plan::verdict::Verdict;
 use crate::plan::workload::{Bound, Pace, Phase, Progress, Workload};
-use crate::results::findings::{Findings, OperationReport};
+use crate::results::findings::Findings;
 use crate::results::gaps::Gaps;
-use crate::results::report::{End, Measured, Percentiles, Report, per_second};
+use crate::results::recording::Recording;
+use crate::results::report::{End, Measured, Report, per_second, whole_us};
 use crate::results::stats::{self, Stats};
 use crate::results::timeline::Timeline;
 use std::io;
@@ -19,7 +21,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tool::connection::client::{Client, ClientError};
 
 /// How often the observer is called.
@@ -65,27 +67,53 @@ pub fn measure(
     requests: &Requests,
     observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
 ) -> Result<Findings, LoadError> {
-    Run::new(workload, requests)?.measure(workload.pace, observer)
+    record(workload, requests, &Options::default(), observer).map(|recording| recording.findings())
 }
 
-fn workers(workload: &Workload, requests: &Requests) -> Result<Vec<Worker>, LoadError> {
-    let (mut server, owners) = probe(workload, requests)?;
-    let drivers = requests.drivers(workload, &mut server);
+/// [`measure`] with `options`. Its result can be saved, and merged with those of other machines.
+///
+/// # Errors
+/// As [`measure`].
+pub fn record(
+    workload: &Workload,
+    requests: &Requests,
+    options: &Options,
+    observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
+) -> Result<Recording, LoadError> {
+    Run::new(workload, requests, options)?.measure(workload.pace, observer)
+}
+
+fn workers(workload: &Workload, requests: &Requests, options: &Options) -> Result<Vec<Worker>, LoadError> {
+    let (mut server, owners) = probe_with(workload, requests, options)?;
+    let drivers = requests.drivers(workload, options, &mut server);
     let mut drivers = drivers.map_err(|error| LoadError::Unavailable(error.to_string()))?;
     let run = fastrand::u32(..);
     (0..workload.threads)
-        .map(|thread| Ok(Worker::new(workload, run, thread, &owners, drivers.pop())?))
+        .map(|thread| Ok(Worker::new(workload, options, run, thread, &owners, drivers.pop())?))
         .collect()
 }
 
 /// Checks the workload, and tries its targets until one answers. In cluster mode, also returns the slots' owners.
 pub fn probe(workload: &Workload, requests: &Requests) -> Result<(Client, Owners), LoadError> {
-    if let Some(why) = workload.contradiction().or_else(|| requests.contradiction(workload)) {
+    probe_with(workload, requests, &Options::default())
+}
+
+/// Checks a load with its options, and tries its targets until one answers. In cluster mode, also returns the slots' owners.
+///
+/// # Errors
+/// See [`LoadError`].
+pub fn probe_with(
+    workload: &Workload,
+    requests: &Requests,
+    options: &Options,
+) -> Result<(Client, Owners), LoadError> {
+    let contradiction = workload.contradiction().or_else(|| requests.contradiction(workload));
+    if let Some(why) = contradiction.or_else(|| options.contradiction(workload, requests)) {
         return Err(LoadError::Workload(why));
     }
     let mut reasons = Vec::new();
     for target in &workload.targets {
-        match probe_one(*target, workload.cluster) {
+        match probe_one(*target, workload.cluster, options.protocol) {
             Ok(found) => return Ok(found),
             Err(error @ ClientError::Link { .. }) => reasons.push(error.to_string()),
             Err(error) => return Err(LoadError::Refused(format!("{target} refuses the load: {error}"))),
@@ -94,9 +122,17 @@ pub fn probe(workload: &Workload, requests: &Requests) -> Result<(Client, Owners
     Err(LoadError::Unavailable(reasons.join("; ")))
 }
 
-fn probe_one(target: SocketAddr, cluster: bool) -> Result<(Client, Owners), ClientError> {
+fn probe_one(target: SocketAddr, cluster: bool, protocol: Protocol) -> Result<(Client, Owners), ClientError> {
     let mut client = Client::connect(target, PROBE_TIMEOUT)?;
     client.ask(&[b"PING"], |_| Ok(()))?;
+    if protocol == Protocol::Resp3 {
+        client.ask(&[b"HELLO", b"3"], |_| Ok(())).map_err(|error| match error {
+            ClientError::Refused(text) => {
+                ClientError::Refused(format!("{text} (to HELLO 3, which asks for RESP3)"))
+            }
+            other => other,
+        })?;
+    }
     if !cluster {
         return Ok((client, Owners::new()));
     }
@@ -119,8 +155,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(workload: &Workload, requests: &Requests) -> Result<Run, LoadError> {
-        let (workers, kinds) = (workers(workload, requests)?, requests.kinds());
+    pub(super) fn new(workload: &Workload, requests: &Requests, options: &Options) -> Result<Run, LoadError> {
+        let (workers, kinds) = (workers(workload, requests, options)?, requests.kinds());
         Ok(Run { workload: workload.clone(), workers, kinds, clock: Instant::now(), end: End::default() })
     }
 
@@ -129,25 +165,30 @@ impl Run {
         &mut self,
         pace: Pace,
         observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
-    ) -> Result<Findings, LoadError> {
+    ) -> Result<Recording, LoadError> {
         self.workload.pace = pace;
         let preloads = std::mem::take(&mut self.workload.preload);
         let preload = preloads.then(|| self.phase(Phase::Preload, observer)).transpose()?;
         if !self.workload.warmup.is_zero() {
             self.phase(Phase::Warmup, observer)?;
         }
+        let started_us = whole_us(UNIX_EPOCH.elapsed().unwrap_or_default());
         let measured = self.phase(Phase::Measure, observer)?;
         if self.workload.verify {
             self.phase(Phase::ReadBack, observer)?;
         }
         let verdict = self.workload.verify.then(|| self.verdict());
-        Ok(Findings {
-            report: Report::new(&self.workload, &measured, verdict, self.end.clone()),
-            latency: Percentiles::new(&measured.stats.latencies()),
-            operations: OperationReport::all(&self.kinds, &measured),
-            timeline: measured.timeline,
+        Ok(Recording {
+            started_us,
+            offered_per_second: match pace {
+                Pace::Closed => None,
+                Pace::Open { per_second, .. } => Some(per_second),
+            },
+            kinds: self.kinds.clone(),
+            measured,
+            verdict,
+            end: self.end.clone(),
             preload_per_second: preload.map(|preload| per_second(preload.stats.completed(), preload.elapsed)),
-            first_error: measured.first_error,
         })
     }
 
@@ -164,6 +205,7 @@ impl Run {
             stop: AtomicBool::new(self.end.interrupted),
             completed: AtomicU64::new(0),
             failed: AtomicU64::new(0),
+            recent: Mutex::default(),
             gaps: self.workload.groups.filter(|_| measured).map(|groups| Gaps::new(groups, start_ns)),
             hopeless: Mutex::new(None),
             rejected: OnceLock::new(),
@@ -173,7 +215,7 @@ impl Run {
         self.workers.iter_mut().for_each(|worker| worker.kinds.clone_from(&kinds));
         let mut timeline = Timeline::default();
         let outcomes = self.run_threads(phase, &shared, &mut |progress| {
-            timeline.add(*progress);
+            timeline.add(progress, shared.take_recent());
             observer(progress)
         });
         let mut stats = Stats::default();
@@ -187,7 +229,8 @@ impl Run {
             return Err(LoadError::Refused(format!("the server refuses the command: {error}")));
         }
         let elapsed = Duration::from_nanos(stats.ended_ns - start_ns);
-        let timeline = timeline.finish(progress(&self.workload, phase, elapsed, &shared));
+        let timeline =
+            timeline.finish(&progress(&self.workload, phase, elapsed, &shared), shared.take_recent());
         let hopeless = shared.hopeless.into_inner().expect("no thread panics with it");
         match (phase, hopeless) {
             (Phase::Preload, Some(why)) => return Err(LoadError::Refused(why)),

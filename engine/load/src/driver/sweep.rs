@@ -1,6 +1,7 @@
 //! A sweep: one load at rising rates over the same connections, until the server saturates.
 
 use super::run::{LoadError, Run};
+use crate::plan::options::Options;
 use crate::plan::rates::Rates;
 use crate::plan::requests::Requests;
 use crate::plan::workload::{Bound, Pace, Progress, Workload};
@@ -18,6 +19,20 @@ pub fn sweep(
     factor: f64,
     observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
 ) -> Result<Curve, LoadError> {
+    sweep_with(workload, requests, &Options::default(), factor, observer)
+}
+
+/// [`sweep`] with `options`.
+///
+/// # Errors
+/// As [`sweep`].
+pub fn sweep_with(
+    workload: &Workload,
+    requests: &Requests,
+    options: &Options,
+    factor: f64,
+    observer: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
+) -> Result<Curve, LoadError> {
     let (Pace::Open { per_second: first, arrival }, Bound::Time(time)) = (workload.pace, workload.bound)
     else {
         return Err(LoadError::Workload("a sweep needs a first rate, and a duration for its steps"));
@@ -30,10 +45,12 @@ pub fn sweep(
     if let Some((_, why)) = checks.into_iter().find(|(wrong, _)| *wrong) {
         return Err(LoadError::Workload(why));
     }
-    let mut run = Run::new(workload, requests)?;
+    let mut run = Run::new(workload, requests, options)?;
     let (mut rates, mut next, mut steps) = (Rates::new(factor), Some(first), Vec::new());
     while let Some(per_second) = next {
-        let mut measure = || run.measure(Pace::Open { per_second, arrival }, observer);
+        let mut measure = || {
+            run.measure(Pace::Open { per_second, arrival }, observer).map(|recording| recording.findings())
+        };
         let mut step = Step::new(measure()?, time);
         if step.saturated {
             // The second measurement counts, so that a single stall does not end the sweep.

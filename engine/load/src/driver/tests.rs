@@ -54,6 +54,14 @@ fn requests_are_counted_exactly() {
 }
 
 #[test]
+fn a_server_without_resp3_is_named() {
+    let fake = Fake::new(ALL, |_| Act::Serve);
+    let options = Options { protocol: Protocol::Resp3, ..Options::default() };
+    let error = probe_with(&workload(&fake), &Requests::Strings, &options).err().unwrap().to_string();
+    assert!(error.contains("unknown command (to HELLO 3, which asks for RESP3)"), "{error}");
+}
+
+#[test]
 fn reads_of_missing_keys_have_no_hits() {
     let fake = Fake::new(ALL, |_| Act::Serve);
     let report = run_quietly(&Workload { reads_percent: 100, ..workload(&fake) });

@@ -9,9 +9,12 @@ use super::routes::{Owners, Routes};
 use crate::plan::encode::Encoder;
 use crate::plan::keys;
 use crate::plan::ledger::Ledger;
+use crate::plan::options::{Options, Protocol};
 use crate::plan::requests::Driver;
 use crate::plan::source::{Class, Next, Operation, Source};
+use crate::plan::values::RandomValues;
 use crate::plan::workload::{Phase, Workload};
+use crate::results::coarse::{Buckets, Tally};
 use crate::results::gaps::Gaps;
 use crate::results::stats::{self, Stats, Wait};
 use mio::unix::SourceFd;
@@ -44,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) stop: AtomicBool,
     pub(crate) completed: AtomicU64,
     pub(crate) failed: AtomicU64,
+    /// The latencies since the timeline last took them.
+    pub(crate) recent: Mutex<Tally>,
     pub(crate) gaps: Option<Gaps>,
     /// Why the phase cannot go on.
     pub(crate) hopeless: Mutex<Option<String>>,
@@ -55,6 +60,12 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn now_ns(&self) -> u64 {
         u64::try_from(self.clock.elapsed().as_nanos()).expect("584 years")
+    }
+
+    /// Takes the latencies since the last call.
+    pub(crate) fn take_recent(&self) -> Buckets {
+        let tally = std::mem::take(&mut *self.recent.lock().expect("no thread panics with it"));
+        tally.buckets()
     }
 
     /// Ends the phase on all threads. The first reason stays.
@@ -70,6 +81,8 @@ pub(crate) struct Worker {
     pub(crate) routes: Routes,
     pub(crate) ledger: Option<Ledger>,
     pub(crate) stats: Stats,
+    /// The latencies that are not yet handed to [`Shared::recent`].
+    pub(crate) recent: Tally,
     /// None: the load is GET and SET.
     pub(crate) driver: Option<Box<dyn Driver>>,
     /// The latencies of the driver's kinds of operations in this phase.
@@ -90,7 +103,11 @@ pub(crate) struct Worker {
     wants_slot: bool,
     key_prefix: String,
     key: Vec<u8>,
+    first_key: u64,
     encoder: Encoder,
+    /// These replace the value of the encoder.
+    values: Option<RandomValues>,
+    protocol: Protocol,
     rng: fastrand::Rng,
     poll: Poll,
     timer: OwnedFd,
@@ -103,6 +120,7 @@ impl Worker {
     /// Creates worker number `thread` of `workload`. `owners` is empty unless in cluster mode.
     pub(crate) fn new(
         workload: &Workload,
+        options: &Options,
         run: u32,
         thread: usize,
         owners: &Owners,
@@ -124,6 +142,7 @@ impl Worker {
             routes: Routes::new(),
             ledger,
             stats: Stats::default(),
+            recent: Tally::default(),
             driver,
             kinds: Vec::new(),
             failures: Default::default(),
@@ -139,7 +158,10 @@ impl Worker {
             wants_slot: workload.cluster || workload.groups.is_some(),
             key_prefix: workload.key_prefix.clone(),
             key: Vec::new(),
+            first_key: options.first_key,
             encoder,
+            values: options.variety.map(|variety| variety.values(workload.value_bytes)),
+            protocol: options.protocol,
             rng: fastrand::Rng::with_seed(seed),
             poll,
             timer,
@@ -212,7 +234,12 @@ impl Worker {
         }
         self.report(shared, reported);
         self.close(sent_all_ns.expect("the loop ended"), shared.now_ns());
+        self.hand_over_recent(shared);
         Ok(std::mem::take(&mut self.stats))
+    }
+
+    fn hand_over_recent(&mut self, shared: &Shared) {
+        self.recent.move_to(&mut shared.recent.lock().expect("no thread panics with it"));
     }
 
     /// Ends the phase at `now_ns`. The requests that have failed since the last success, or were never sent, have waited until then.
@@ -265,7 +292,7 @@ impl Worker {
     fn name_key(&mut self, operation: &Operation) {
         match &self.driver {
             Some(driver) => driver.key(operation, &mut self.key),
-            None => keys::name(&mut self.key, &self.key_prefix, operation.key),
+            None => keys::name(&mut self.key, &self.key_prefix, self.first_key + operation.key),
         }
     }
 
@@ -293,7 +320,10 @@ impl Worker {
                 if let Some(ledger) = &self.ledger {
                     ledger.fill(operation.key, operation.sequence, self.encoder.value_mut());
                 }
-                self.encoder.set(&mut link.out, &self.key);
+                match &self.values {
+                    None => self.encoder.set(&mut link.out, &self.key),
+                    Some(values) => self.encoder.set_random(&mut link.out, &self.key, values, &mut self.rng),
+                }
             }
         }
         link.in_flight.push_back(InFlight { operation: Some(operation), sent_ns: now_ns });
@@ -342,7 +372,7 @@ impl Worker {
         for event in events.iter().filter(|event| event.token() != TIMER) {
             let link = event.token().0;
             if event.is_writable() || event.is_error() {
-                match self.links[link].connected() {
+                match self.links[link].connected(self.protocol) {
                     Ok(()) => {}
                     Err(error) => self.break_link(link, &kind_of(&error), now_ns),
                 }
@@ -360,12 +390,13 @@ impl Worker {
         }
     }
 
-    /// Handles the work that no event triggers: time-outs, reconnects and the refresh of owners.
+    /// Handles the work that no event triggers: the timeline, time-outs, reconnects and the refresh of owners.
     fn care(&mut self, shared: &Shared, now_ns: u64) {
         if now_ns < self.care_ns {
             return;
         }
         self.care_ns = now_ns + CARE_NS;
+        self.hand_over_recent(shared);
         for link in 0..self.links.len() {
             if self.links[link].is_overdue(now_ns, self.timeout_ns) {
                 self.break_link(link, "timed out", now_ns);

@@ -1,9 +1,8 @@
 //! Any command as load: `HSET h:__key__ f __data__`.
-//!
-//! Placeholders have a fixed width, so a command is encoded once and only its digits change per request.
 
 use super::encode;
-use super::keys::DIGITS;
+use super::options::Options;
+use super::pattern::{self, Data, Pattern, Piece};
 use super::requests::{Advance, Driver, weighted};
 use super::source::{Class, Operation};
 use super::workload::Workload;
@@ -11,11 +10,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 use tool::connection::client::{Client, ClientError};
-use tool::connection::resp::{self, Reply};
-
-const KEY: &str = "__key__";
-const RANDOM: &str = "__rand_int__";
-const DATA: &str = "__data__";
+use tool::connection::resp::Reply;
 
 /// Commands that change the state of a connection, so that it answers differently from the others.
 const STATEFUL: [&str; 13] = [
@@ -35,11 +30,14 @@ const STATEFUL: [&str; 13] = [
 ];
 
 /// A command with placeholders: `__key__` for the number of the drawn key, `__rand_int__` for a uniform
-/// number of the same range, `__data__` for a value. Quotes keep spaces in a word.
+/// number of the same range, `__rand_int_MIN_MAX__` for an integer, `__data__` for a value.
+/// Quotes keep spaces in a word.
 #[derive(Debug, Clone)]
 pub struct Command {
     text: String,
     words: Vec<String>,
+    /// The pieces of each word.
+    pieces: Vec<Vec<Piece>>,
 }
 
 impl FromStr for Command {
@@ -54,7 +52,8 @@ impl FromStr for Command {
         if let Some(name) = STATEFUL.iter().find(|name| line.starts_with(&format!("{name} "))) {
             return Err(format!("{name} changes the state of its connection, so it cannot be load"));
         }
-        Ok(Command { text: text.trim().to_owned(), words })
+        let pieces = words.iter().map(|word| pattern::pieces(word)).collect::<Result<_, _>>()?;
+        Ok(Command { text: text.trim().to_owned(), words, pieces })
     }
 }
 
@@ -123,67 +122,11 @@ fn first_item<T>(
     }
 }
 
-/// An encoded command.
+/// A command of a driver.
 #[derive(Debug, Clone)]
 struct Template {
     class: Class,
-    bytes: Vec<u8>,
-    /// The offset of each number, with its placeholder.
-    numbers: Vec<(usize, &'static str)>,
-    /// The byte range of the first key.
-    key: Range<usize>,
-}
-
-impl Template {
-    fn new(command: &Command, class: Class, key_word: usize, value: &[u8]) -> Template {
-        let mut template = Template { class, bytes: Vec::new(), numbers: Vec::new(), key: 0..0 };
-        resp::header(&mut template.bytes, b'*', command.words.len());
-        for (position, word) in command.words.iter().enumerate() {
-            let place = template.push(word, value);
-            if position == key_word {
-                template.key = place;
-            }
-        }
-        template
-    }
-
-    /// Appends a word, and returns its byte range.
-    fn push(&mut self, mut word: &str, value: &[u8]) -> Range<usize> {
-        let (mut bytes, mut numbers) = (Vec::new(), Vec::new());
-        let next = |word: &str| {
-            [KEY, RANDOM, DATA].into_iter().filter_map(|name| Some((word.find(name)?, name))).min()
-        };
-        while let Some((at, name)) = next(word) {
-            bytes.extend_from_slice(&word.as_bytes()[..at]);
-            if name == DATA {
-                bytes.extend_from_slice(value);
-            } else {
-                numbers.push((bytes.len(), name));
-                bytes.extend_from_slice(&[b'0'; DIGITS]);
-            }
-            word = &word[at + name.len()..];
-        }
-        bytes.extend_from_slice(word.as_bytes());
-        resp::header(&mut self.bytes, b'$', bytes.len());
-        let start = self.bytes.len();
-        self.numbers.extend(numbers.into_iter().map(|(at, name)| (start + at, name)));
-        self.bytes.extend_from_slice(&bytes);
-        self.bytes.extend_from_slice(b"\r\n");
-        start..start + bytes.len()
-    }
-
-    /// Appends `part` of the command to `out`, with the operation's numbers out of `keys`.
-    fn fill(&self, part: Range<usize>, operation: &Operation, keys: u64, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.extend_from_slice(&self.bytes[part.clone()]);
-        let mut rng = fastrand::Rng::with_seed(operation.stage.choice);
-        for (at, name) in &self.numbers {
-            let number = if *name == KEY { operation.key } else { rng.u64(..keys) };
-            if part.contains(at) {
-                encode::digits(&mut out[start + at - part.start..][..DIGITS], number);
-            }
-        }
-    }
+    pattern: Pattern,
 }
 
 /// The driver of weighted commands.
@@ -191,23 +134,24 @@ impl Template {
 pub(crate) struct Commands {
     templates: Vec<Template>,
     weights: Vec<u32>,
-    keys: u64,
+    keys: Range<u64>,
 }
 
 pub(crate) fn driver(
     commands: &[(Command, u32)],
     workload: &Workload,
+    options: &Options,
     server: &mut Client,
 ) -> Result<Commands, ClientError> {
-    let value = encode::value(workload.value_bytes, workload.seed);
-    let mut driver = Commands { templates: Vec::new(), weights: Vec::new(), keys: workload.keys };
+    let data = match options.variety {
+        None => Data::Same(encode::value(workload.value_bytes, workload.seed)),
+        Some(variety) => Data::Random(variety.values(workload.value_bytes)),
+    };
+    let keys = options.first_key..options.first_key + workload.keys;
+    let mut driver = Commands { templates: Vec::new(), weights: Vec::new(), keys };
     for (command, weight) in commands {
-        driver.templates.push(Template::new(
-            command,
-            command.class(server)?,
-            command.key_word(server)?,
-            &value,
-        ));
+        let pattern = Pattern::new(&command.pieces, command.key_word(server)?, &data);
+        driver.templates.push(Template { class: command.class(server)?, pattern });
         driver.weights.push(*weight);
     }
     Ok(driver)
@@ -228,12 +172,12 @@ impl Driver for Commands {
     fn key(&self, operation: &Operation, out: &mut Vec<u8>) {
         let template = &self.templates[operation.stage.kind];
         out.clear();
-        template.fill(template.key.clone(), operation, self.keys, out);
+        template.pattern.key(operation, &self.keys, out);
     }
 
     fn encode(&self, operation: &Operation, _key: &[u8], out: &mut Vec<u8>) {
         let template = &self.templates[operation.stage.kind];
-        template.fill(0..template.bytes.len(), operation, self.keys, out);
+        template.pattern.encode(operation, &self.keys, out);
     }
 
     fn advance(&mut self, _operation: &mut Operation, reply: Reply<'_>) -> Advance {
@@ -262,22 +206,5 @@ mod tests {
         {
             assert!(text.parse::<Command>().unwrap_err().contains(cause), "{text}");
         }
-    }
-
-    #[test]
-    fn the_routed_key_is_the_key_that_is_sent() {
-        let command = "X __rand_int__ h:__key__:__rand_int__ <__data__>".parse().unwrap();
-        let templates = vec![Template::new(&command, Class::Write, 2, b"abc")];
-        let mut driver = Commands { templates, weights: vec![1], keys: 1_000_000 };
-        let mut operation = Operation::new(Class::Read, 42, 0);
-        driver.begin(&mut operation, false, &mut fastrand::Rng::with_seed(1));
-        let (mut key, mut out) = (Vec::new(), Vec::new());
-        driver.key(&operation, &mut key);
-        driver.encode(&operation, &key, &mut out);
-        let Ok(Some((Reply::Array(words), _))) = resp::decode(&out) else { panic!("a command") };
-        let words: Vec<Reply<'_>> = words.collect();
-        assert_eq!(words[2..], [Reply::Bulk(&key), Reply::Bulk(b"<abc>")]);
-        let random = key.strip_prefix(b"h:000000000042:").unwrap();
-        assert_ne!(words[1], Reply::Bulk(random), "each placeholder has a number of its own");
     }
 }

@@ -1,5 +1,6 @@
 //! Requests as bytes, without an allocation per request.
 
+use super::values::RandomValues;
 use std::ops::Range;
 use tool::connection::resp;
 
@@ -8,12 +9,28 @@ use tool::connection::resp;
 /// # Panics
 /// When `number` has more digits than there is room for.
 pub(crate) fn digits(out: &mut [u8], number: u64) {
+    out.fill(b'0');
+    digits_over_zeros(out, number);
+}
+
+/// [`digits`] for an `out` that is filled with `0` already.
+pub(crate) fn digits_over_zeros(out: &mut [u8], number: u64) {
     let mut rest = number;
     for digit in out.iter_mut().rev() {
+        if rest == 0 {
+            return;
+        }
         *digit = b'0' + u8::try_from(rest % 10).expect("a digit");
         rest /= 10;
     }
     assert_eq!(rest, 0, "{number} has more than {} digits", out.len());
+}
+
+/// Appends a word of a command.
+pub(crate) fn word(out: &mut Vec<u8>, bytes: &[u8]) {
+    resp::header(out, b'$', bytes.len());
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// A value of random letters and digits.
@@ -22,7 +39,7 @@ pub(crate) fn value(bytes: usize, seed: u64) -> Vec<u8> {
     (0..bytes).map(|_| u8::try_from(rng.alphanumeric()).expect("ASCII")).collect()
 }
 
-/// Builds GET and SET of keys that all have one length, with values that all have one length.
+/// Builds GET and SET of keys that all have one length.
 #[derive(Debug, Clone)]
 pub(crate) struct Encoder {
     get: Vec<u8>,
@@ -58,6 +75,20 @@ impl Encoder {
         out.extend_from_slice(&self.set);
         out.extend_from_slice(key);
         out.extend_from_slice(&self.value);
+    }
+
+    /// Appends a SET with a newly drawn value.
+    pub(crate) fn set_random(
+        &self,
+        out: &mut Vec<u8>,
+        key: &[u8],
+        values: &RandomValues,
+        rng: &mut fastrand::Rng,
+    ) {
+        out.extend_from_slice(&self.set);
+        out.extend_from_slice(key);
+        out.extend_from_slice(b"\r\n");
+        values.append_word(out, rng);
     }
 
     /// The value that the next [`set`](Encoder::set) writes.

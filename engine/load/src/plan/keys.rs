@@ -15,7 +15,7 @@ pub fn name(out: &mut Vec<u8>, prefix: &str, key: u64) {
     out.clear();
     out.extend_from_slice(prefix.as_bytes());
     out.resize(prefix.len() + DIGITS, b'0');
-    encode::digits(&mut out[prefix.len()..], key);
+    encode::digits_over_zeros(&mut out[prefix.len()..], key);
 }
 
 /// The hash slot of a key: CRC16 (XMODEM) of the part in the first `{}` if there is one, else of all of it.

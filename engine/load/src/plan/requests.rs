@@ -1,6 +1,7 @@
 //! Which requests a load is made of, and the driver that sends those other than GET and SET.
 
 use super::commands::{self, Command};
+use super::options::Options;
 use super::source::{Class, Operation};
 use super::workload::Workload;
 use super::ycsb::Ycsb;
@@ -47,6 +48,7 @@ impl Requests {
     pub(crate) fn drivers(
         &self,
         workload: &Workload,
+        options: &Options,
         server: &mut Client,
     ) -> Result<Vec<Box<dyn Driver>>, ClientError> {
         fn copies(driver: &(impl Driver + Clone + 'static), threads: usize) -> Vec<Box<dyn Driver>> {
@@ -54,8 +56,10 @@ impl Requests {
         }
         Ok(match self {
             Requests::Strings => Vec::new(),
-            Requests::Commands(list) => copies(&commands::driver(list, workload, server)?, workload.threads),
-            Requests::Ycsb(ycsb) => copies(&ycsb.driver(workload), workload.threads),
+            Requests::Commands(list) => {
+                copies(&commands::driver(list, workload, options, server)?, workload.threads)
+            }
+            Requests::Ycsb(ycsb) => copies(&ycsb.driver(workload, options), workload.threads),
         })
     }
 }

@@ -1,7 +1,9 @@
 //! The verdict on a server: the values that were compared, and those that were wrong.
 
+use serde::{Deserialize, Serialize};
+
 /// The result of comparing values.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// Values compared.
     pub checked: u64,
@@ -12,7 +14,7 @@ pub struct Finding {
 }
 
 /// One wrong value.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wrong {
     /// The key's number.
     pub key: u64,
@@ -40,13 +42,13 @@ impl Finding {
     fn merge(&mut self, other: &Finding) {
         self.checked += other.checked;
         self.wrong += other.wrong;
-        let room = EXAMPLES_MAX - self.examples.len();
+        let room = EXAMPLES_MAX.saturating_sub(self.examples.len());
         self.examples.extend(other.examples.iter().take(room).cloned());
     }
 }
 
 /// The judgement over all threads.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     /// The number of keys.
     pub keys: u64,

@@ -1,21 +1,23 @@
 //! The core workloads of the Yahoo! Cloud Serving Benchmark, with the commands of its Redis binding.
 //!
-//! A record is a hash of ten fields. One sorted set lists all records by a hash of their keys, and scans follow it.
+//! A record is a hash. One sorted set lists all records by a hash of their keys, and scans follow it.
 
 use super::encode;
 use super::keys::{self, DIGITS, Picker};
+use super::options::Options;
 use super::requests::{Advance, Driver, weighted};
 use super::source::{Class, Operation};
+use super::values::RandomValues;
 use super::workload::Workload;
 use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tool::connection::resp::{self, Elements, Reply};
 
 /// What the keys of YCSB's records start with.
 pub const KEY_PREFIX: &str = "user";
-const INDEX: &[u8] = b"_indices";
-const FIELDS: usize = 10;
 const SCAN_RECORDS_MAX: u64 = 100;
 
 /// The six core workloads.
@@ -67,6 +69,58 @@ impl Core {
     }
 }
 
+/// The weights of the kinds of operations, such as `read=70,update=20,scan=10`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shares([u32; KINDS.len()]);
+
+impl FromStr for Shares {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Shares, String> {
+        let mut weights = [None; KINDS.len()];
+        for share in text.split(',') {
+            let (name, weight) =
+                share.trim().split_once('=').ok_or("write shares as in read=70,update=30")?;
+            let kind = KINDS.iter().position(|(_, known)| known.eq_ignore_ascii_case(name));
+            let kind = kind.ok_or_else(|| format!("{name:?} is none of {}", Ycsb::kinds().join(", ")))?;
+            let weight =
+                weight.parse::<u32>().map_err(|_| format!("the share {weight:?} is no whole number"))?;
+            if weights[kind].replace(weight).is_some() {
+                return Err(format!("{name} has two shares"));
+            }
+        }
+        let weights = weights.map(Option::unwrap_or_default);
+        if weights == [0; KINDS.len()] {
+            return Err("an operation must have a share above 0".into());
+        }
+        Ok(Shares(weights))
+    }
+}
+
+impl fmt::Display for Shares {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let used = KINDS.iter().zip(self.0).filter(|(_, weight)| *weight > 0);
+        f.write_str(&Vec::from_iter(used.map(|((_, name), weight)| format!("{name}={weight}"))).join(","))
+    }
+}
+
+/// The records and operations of a YCSB load.
+#[derive(Debug, Clone)]
+pub struct Schema {
+    /// These replace the shares of the core workload.
+    pub shares: Option<Shares>,
+    /// The fields of a record.
+    pub fields: u16,
+    /// The key of the sorted set that lists the records.
+    pub index: String,
+}
+
+impl Default for Schema {
+    fn default() -> Schema {
+        Schema { shares: None, fields: 10, index: "_indices".into() }
+    }
+}
+
 /// A YCSB load on [`Workload::keys`] records with fields of [`Workload::value_bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ycsb {
@@ -81,16 +135,19 @@ impl Ycsb {
         KINDS.iter().map(|(_, name)| (*name).to_owned()).collect()
     }
 
-    pub(crate) fn driver(self, workload: &Workload) -> Records {
-        let field = |number: usize| {
-            let value = encode::value(workload.value_bytes, workload.seed.wrapping_add(number as u64));
+    pub(crate) fn driver(self, workload: &Workload, options: &Options) -> Records {
+        let field = |number: u16| {
+            let value = encode::value(workload.value_bytes, workload.seed.wrapping_add(number.into()));
             [format!("field{number}").into_bytes(), value]
         };
         Records {
-            weights: self.core.weights(),
+            weights: options.ycsb.shares.map_or(self.core.weights(), |shares| shares.0),
             latest: self.latest.then(|| Picker::new(workload.distribution, workload.keys)),
             prefix: workload.key_prefix.clone(),
-            fields: std::array::from_fn(field),
+            first_key: options.first_key,
+            index: options.ycsb.index.clone(),
+            fields: (0..options.ycsb.fields).map(field).collect(),
+            values: options.variety.map(|variety| variety.values(workload.value_bytes)),
             inserts: Arc::new(Inserts::after(workload.keys)),
             scans: HashMap::new(),
         }
@@ -130,8 +187,12 @@ pub(crate) struct Records {
     weights: [u32; 5],
     latest: Option<Picker>,
     prefix: String,
+    first_key: u64,
+    index: String,
     /// Names and values.
-    fields: [[Vec<u8>; 2]; FIELDS],
+    fields: Vec<[Vec<u8>; 2]>,
+    /// These replace the values of `fields`.
+    values: Option<RandomValues>,
     inserts: Arc<Inserts>,
     /// The records that each scan has yet to read, by its 64 random bits.
     scans: HashMap<u64, std::vec::IntoIter<u64>>,
@@ -169,6 +230,25 @@ fn score(key: u64) -> [u8; DIGITS] {
 }
 
 impl Records {
+    /// The number in the name of an operation's record. It wraps, since a scan may find records below the first key.
+    fn number(&self, operation: &Operation) -> u64 {
+        self.first_key.wrapping_add(operation.key)
+    }
+
+    /// Appends the command that writes `fields`.
+    fn write(&self, key: &[u8], fields: &[[Vec<u8>; 2]], rng: &mut fastrand::Rng, out: &mut Vec<u8>) {
+        resp::header(out, b'*', 2 + 2 * fields.len());
+        encode::word(out, b"HMSET");
+        encode::word(out, key);
+        for [name, value] in fields {
+            encode::word(out, name);
+            match &self.values {
+                None => encode::word(out, value),
+                Some(values) => values.append_word(out, rng),
+            }
+        }
+    }
+
     /// The numbers of the records that a scan found; none if the index holds other keys.
     fn numbers(&self, names: Elements<'_>) -> Option<Vec<u64>> {
         let number = |name| {
@@ -184,7 +264,7 @@ impl Records {
         let Some(key) = self.scans.get_mut(&operation.stage.choice).and_then(Iterator::next) else {
             return Advance::Done { found: operation.stage.step > 0 };
         };
-        operation.key = key;
+        operation.key = key.wrapping_sub(self.first_key);
         Advance::More
     }
 }
@@ -198,6 +278,9 @@ impl Driver for Records {
     fn begin(&mut self, operation: &mut Operation, is_preload: bool, rng: &mut fastrand::Rng) {
         if is_preload {
             operation.stage.kind = Kind::Insert as usize;
+            if self.values.is_some() {
+                operation.stage.choice = rng.u64(..);
+            }
             return;
         }
         (operation.class, operation.stage.kind) = self.draw(rng);
@@ -211,8 +294,8 @@ impl Driver for Records {
 
     fn key(&self, operation: &Operation, out: &mut Vec<u8>) {
         match request(operation) {
-            Request::AddToIndex | Request::ReadIndex => INDEX.clone_into(out),
-            _ => keys::name(out, &self.prefix, operation.key),
+            Request::AddToIndex | Request::ReadIndex => self.index.as_bytes().clone_into(out),
+            _ => keys::name(out, &self.prefix, self.number(operation)),
         }
     }
 
@@ -221,24 +304,18 @@ impl Driver for Records {
         match request(operation) {
             Request::ReadRecord => resp::encode(out, &[b"HGETALL", key]),
             Request::WriteField => {
-                let [name, value] = &self.fields[rng.usize(..FIELDS)];
-                resp::encode(out, &[b"HMSET", key, name, value]);
+                let field = rng.usize(..self.fields.len());
+                self.write(key, &self.fields[field..=field], &mut rng, out);
             }
-            Request::WriteRecord => {
-                let words: [&[u8]; 2 + 2 * FIELDS] = std::array::from_fn(|at| match at {
-                    0 => b"HMSET".as_slice(),
-                    1 => key,
-                    _ => &self.fields.as_flattened()[at - 2],
-                });
-                resp::encode(out, &words);
-            }
+            Request::WriteRecord => self.write(key, &self.fields, &mut rng, out),
             Request::AddToIndex => {
                 let mut name = Vec::new();
-                keys::name(&mut name, &self.prefix, operation.key);
-                resp::encode(out, &[b"ZADD", key, &score(operation.key), &name]);
+                keys::name(&mut name, &self.prefix, self.number(operation));
+                resp::encode(out, &[b"ZADD", key, &score(self.number(operation)), &name]);
             }
             Request::ReadIndex => {
-                let (from, count) = (score(operation.key), rng.u64(1..=SCAN_RECORDS_MAX).to_string());
+                let (from, count) =
+                    (score(self.number(operation)), rng.u64(1..=SCAN_RECORDS_MAX).to_string());
                 resp::encode(out, &[b"ZRANGEBYSCORE", key, &from, b"+inf", b"LIMIT", b"0", count.as_bytes()]);
             }
         }
@@ -292,7 +369,7 @@ mod tests {
     fn latest_follows_the_inserts() {
         let distribution = Distribution::Zipf { exponent: 0.99 };
         let workload = Workload { keys: 1000, distribution, ..Workload::default() };
-        let mut driver = Ycsb { core: Core::D, latest: true }.driver(&workload);
+        let mut driver = Ycsb { core: Core::D, latest: true }.driver(&workload, &Options::default());
         let (mut rng, mut newest, mut reads_of_newest) = (fastrand::Rng::with_seed(3), 999, 0);
         for _ in 0..10_000 {
             let mut operation = Operation::new(Class::Read, 0, 0);

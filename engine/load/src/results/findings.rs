@@ -1,4 +1,4 @@
-//! A [`Report`] with its details: each kind of operation, and throughput over time.
+//! A [`Report`] with its details: each kind of operation, and the timeline.
 
 use super::report::{ClassReport, Measured, Percentiles, Report, micros, whole};
 use super::stats::Class;
@@ -22,7 +22,7 @@ pub struct Findings {
     pub latency: Option<Percentiles>,
     /// The kinds of operations of which at least one was due.
     pub operations: Vec<OperationReport>,
-    /// Throughput over the measured part.
+    /// Throughput and latency over the measured part.
     pub timeline: Vec<Interval>,
     /// Keys per second of the preload, if there was one.
     pub preload_per_second: Option<f64>,
@@ -78,6 +78,15 @@ impl Findings {
         self.report.rows(self.operations.iter().map(|operation| (operation.name.as_str(), &operation.class)))
     }
 
+    /// The likely cause of the first error.
+    fn advice(&self) -> Option<&'static str> {
+        let mut words = self.operations.iter().flat_map(|operation| operation.name.split(' '));
+        let has_zeros = words.any(|word| ["__rand_int__", "__key__"].contains(&word));
+        (has_zeros && self.first_error.as_ref()?.contains("not an integer")).then_some(
+            "__rand_int__ and __key__ have leading zeros: for an integer write __rand_int_MIN_MAX__",
+        )
+    }
+
     /// The lines below that table. With a fixed rate, latency comes first.
     pub fn sentences(&self) -> Vec<String> {
         let mut lines = self.report.sentences();
@@ -86,6 +95,7 @@ impl Findings {
             1..1,
             preload.into_iter().chain(self.first_error.iter().map(|text| format!("first error: {text}"))),
         );
+        lines.extend(self.advice().map(str::to_owned));
         if let Some((open, latency)) = self.report.open_loop.zip(self.latency) {
             let [p50, p99, p999] = [latency.p50_us, latency.p99_us, latency.p999_us].map(micros);
             lines.insert(

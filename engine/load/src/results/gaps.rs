@@ -16,7 +16,7 @@ struct Group {
 }
 
 /// The longest silence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Gap {
     /// The group that was silent, counted from 1 as everywhere.
     pub group: u32,

@@ -2,10 +2,9 @@
 
 use super::gaps::Gap;
 use super::stats::{Class, Kinds, Latencies, Stats};
-use super::timeline::Interval;
+use super::timeline::Slice;
 use crate::plan::verdict::{Verdict, Wrong};
-use crate::plan::workload::{Pace, Workload};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tool::terminal::exit::{Exit, Failure};
@@ -21,19 +20,19 @@ const SATURATED_UNSERVED: f64 = 0.01;
 pub const COLUMNS: [&str; 8] = ["", "requests", "per second", "p50", "p90", "p99", "p99.9", "max"];
 
 /// The measured phase of a run.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Measured {
     pub(crate) elapsed: Duration,
     pub(crate) stats: Stats,
     pub(crate) gap: Option<Gap>,
     /// The latencies of each of the driver's kinds of operations.
     pub(crate) kinds: Vec<Class>,
-    pub(crate) timeline: Vec<Interval>,
+    pub(crate) timeline: Vec<Slice>,
     pub(crate) first_error: Option<String>,
 }
 
 /// How a run ended.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct End {
     pub(crate) interrupted: bool,
     pub(crate) gave_up: Option<String>,
@@ -89,7 +88,7 @@ pub struct ClassReport {
 }
 
 /// Latencies in microseconds.
-#[derive(Debug, Clone, Copy, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct Percentiles {
     pub mean_us: f64,
@@ -147,7 +146,7 @@ pub struct Verified {
 
 impl Report {
     pub(crate) fn new(
-        workload: &Workload,
+        offered_per_second: Option<f64>,
         measured: &Measured,
         verdict: Option<Verdict>,
         end: End,
@@ -166,7 +165,7 @@ impl Report {
             outcome_unknown: by_kind(&stats.unknown),
             redirects: stats.redirects,
             connections_broken: stats.breaks,
-            open_loop: open_loop(workload, stats),
+            open_loop: offered_per_second.map(|rate| open_loop(rate, stats)),
             longest_silence: gap.map(|gap| Silence { group: gap.group, us: gap.ns / 1000 }),
             verified: verdict.map(Verified::new),
             interrupted: end.interrupted,
@@ -218,6 +217,22 @@ impl Report {
     /// Requests that failed or have an unknown outcome.
     pub(crate) fn failed(&self) -> u64 {
         self.errors.values().chain(self.outcome_unknown.values()).sum()
+    }
+
+    /// The findings that a reader must not miss.
+    pub fn warnings(&self) -> Vec<String> {
+        let (failed, sent) = (self.failed(), self.failed() + self.requests);
+        let errors = (failed > 0).then(|| {
+            let percent = 100.0 * ratio(failed, sent);
+            format!("ERRORS: {} of {} requests failed ({percent:.2} %)", grouped(failed), grouped(sent))
+        });
+        let saturated = self.open_loop.filter(|open| open.saturated).map(|open| {
+            let [answered, offered] = [self.requests_per_second, open.per_second].map(whole);
+            format!("SATURATED: {offered} per second were not kept, and {answered} were served")
+        });
+        let gave_up = self.gave_up.as_ref().map(|why| format!("GIVEN UP: {why}"));
+        let wrong = self.verified.as_ref().filter(|verified| !verified.clean).map(Verified::sentence);
+        [wrong, errors, saturated, gave_up].into_iter().flatten().collect()
     }
 
     fn summary(&self) -> String {
@@ -366,17 +381,16 @@ pub(crate) fn text(rows: Vec<Vec<String>>, sentences: &[String]) -> String {
     format!("{table}\n{}", sentences.join("\n"))
 }
 
-fn open_loop(workload: &Workload, stats: &Stats) -> Option<OpenLoop> {
-    let Pace::Open { per_second, .. } = workload.pace else { return None };
+fn open_loop(per_second: f64, stats: &Stats) -> OpenLoop {
     let due = stats.completed() + stats.failed() + stats.unsent;
     let unserved_part = if due == 0 { 0.0 } else { ratio(due - stats.completed(), due) };
     let lag = Duration::from_nanos(stats.lag_max_ns);
-    Some(OpenLoop {
+    OpenLoop {
         per_second,
         unsent: stats.unsent,
         lag_max_us: whole_us(lag),
         saturated: unserved_part > SATURATED_UNSERVED || lag > SATURATED_LAG,
-    })
+    }
 }
 
 fn by_kind(kinds: &Kinds) -> BTreeMap<String, u64> {

@@ -1,16 +1,46 @@
 //! The counts of one thread, and their merging across threads.
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 /// Longer latencies are recorded as this.
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
+/// The counts and microseconds of a saved run lie below this, so that their sums fit.
+pub(crate) const SAVED_MAX: u64 = 1 << 46;
 
 /// Latencies of one class of requests, in nanoseconds, to three digits and no finer than 8 ns.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(into = "SavedLatencies", try_from = "SavedLatencies")]
 pub struct Latencies {
     all: Histogram<u64>,
     /// How many of them belong to requests that failed or were never sent.
     unserved: u64,
+}
+
+/// [`Latencies`] in a file.
+#[derive(Serialize, Deserialize)]
+struct SavedLatencies {
+    /// Nanoseconds with their counts.
+    buckets: Vec<(u64, u64)>,
+    unserved: u64,
+}
+
+impl From<Latencies> for SavedLatencies {
+    fn from(Latencies { all, unserved }: Latencies) -> SavedLatencies {
+        let buckets = all.iter_recorded().map(|bucket| (bucket.value_iterated_to(), bucket.count_at_value()));
+        SavedLatencies { buckets: buckets.collect(), unserved }
+    }
+}
+
+impl TryFrom<SavedLatencies> for Latencies {
+    type Error = &'static str;
+
+    fn try_from(SavedLatencies { buckets, unserved }: SavedLatencies) -> Result<Latencies, &'static str> {
+        let mut all = Latencies::new().all;
+        buckets.into_iter().for_each(|(ns, count)| all.saturating_record_n(ns, count));
+        let is_sound = (unserved..SAVED_MAX).contains(&all.len());
+        is_sound.then_some(Latencies { all, unserved }).ok_or("a histogram has impossible counts")
+    }
 }
 
 impl Latencies {
@@ -66,7 +96,7 @@ pub(crate) struct Wait {
 }
 
 /// Requests of one class, including those that failed or were never sent.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Class {
     /// From the due time (open loop) or the send (closed loop) to the answer.
     pub latency: Latencies,
@@ -105,7 +135,7 @@ impl Class {
 }
 
 /// Counts by a short name. There are few names, so a list serves.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kinds(Vec<(String, u64)>);
 
 impl Kinds {
@@ -135,7 +165,7 @@ impl Kinds {
 }
 
 /// All counts of one phase.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Stats {
     /// Reads.
     pub reads: Class,
