@@ -27,7 +27,7 @@ const TIME: Range<usize> = 1..9;
 pub const SCRIPT_WEIGHT: usize = 4;
 
 /// The longest answer to a decided bundle that outlasts its leader.
-pub const DECIDED_ANSWER_BYTES_MAX: usize = crate::request::origin::ANSWER_BYTES_MAX - 64;
+pub const DECIDED_ANSWER_BYTES_MAX: usize = 63 << 10;
 
 /// An encoded bundle.
 #[derive(Clone, Copy, Debug)]

@@ -25,6 +25,7 @@ const HEAD_BYTES: usize = 11;
 
 /// The bytes in front of each answer.
 const ANSWER_HEAD_BYTES: usize = 12;
+const _: () = assert!(crate::app::bundle::DECIDED_ANSWER_BYTES_MAX + ANSWER_HEAD_BYTES <= ANSWER_BYTES_MAX);
 
 /// The largest request that is identified. It leaves room for metadata, and for what screening adds.
 pub(crate) const REQUEST_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX - 1024;

@@ -10,7 +10,7 @@ use super::forking::is_bundle_of_scripts;
 use super::leading::{Led, Writes};
 use super::metadata::{self, Unlogged};
 use super::states::TaskState;
-use super::task::{Decision, Ended};
+use super::task::{Decision, Ended, Undecided};
 use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
 use crate::base::health::Doing;
 use crate::request::{Kind, Offer, RequestHead, encoded, offers};
@@ -19,15 +19,6 @@ use crate::shard::turn::Turn;
 
 /// A task takes no further command after this much work: about 10 ms. Answers then leave as the commands end.
 const UNITS_PER_TASK_MAX: u64 = 200_000;
-
-/// Commands that a leader is about to decide, at the end of its log. [`Matter::Commands`] explains the flags.
-pub(super) struct Undecided {
-    last: EntryId,
-    pub(super) unix_ms: u64,
-    pub(super) commands: Vec<Vec<u8>>,
-    pub(super) are_forwarded: bool,
-    may_span: bool,
-}
 
 impl Replica {
     /// Notes what has kept the machine from a decision, and returns whether anything has.

@@ -5,9 +5,9 @@ use raftlog::{Cached, Log};
 use runtime::Disk;
 
 use super::Replica;
-use super::deciding::Undecided;
 use super::round::{NextBundle, Round};
 use super::states::NextEntries;
+use super::task::Undecided;
 use crate::app::bundle::{Bundle, SCRIPT_WEIGHT};
 use crate::app::rounds::{Job, RoundBundle};
 use crate::base::health::Doing;

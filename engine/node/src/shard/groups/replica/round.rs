@@ -5,8 +5,8 @@ use std::sync::Arc;
 use raft::{EntryId, Term};
 use runtime::Buffer;
 
-use super::deciding::Undecided;
 use super::machine::Machine;
+use super::task::Undecided;
 use crate::app::rounds::{RoundBundle, Share};
 use crate::request::ReplyTo;
 

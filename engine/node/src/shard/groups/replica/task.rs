@@ -54,6 +54,15 @@ pub(crate) enum Proof {
     Before(EntryId),
 }
 
+/// Commands that a leader is about to decide, at the end of its log. [`Matter::Commands`](crate::app::Matter::Commands) explains the flags.
+pub(super) struct Undecided {
+    pub(super) last: EntryId,
+    pub(super) unix_ms: u64,
+    pub(super) commands: Vec<Vec<u8>>,
+    pub(super) are_forwarded: bool,
+    pub(super) may_span: bool,
+}
+
 /// What a leader has decided. It holds only while the log still ends at `last` in `term`.
 pub(crate) struct Decision {
     pub(crate) term: Term,
