@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 /// The only test file that may sleep.
 const SLEEPS: &str = "tests/kit/src/poll.rs";
 /// Where `unsafe` may stand.
-const UNSAFE: [&str; 2] = ["engine/runtime/src/sys", "snapshot/src/mmap.rs"];
+const UNSAFE: [&str; 3] =
+    ["engine/runtime/src/sys", "engine/redis/src/exec/scripts/bridge.rs", "snapshot/src/mmap.rs"];
 const RUNTIME: &str = "engine/runtime";
 fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();

@@ -1,31 +1,25 @@
-//! One Lua state: its sandbox, its compiler, and the calls from scripts to the server.
+//! One Lua state: its sandbox and its compiler.
 
 use std::rc::Rc;
 
-use mlua::{Function, IntoLua, IntoLuaMulti, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
+use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
 
+use super::bridge::Bridge;
+use super::calling::{self, Calling};
 use super::hook::{COLLECTOR_UNITS, Hook};
 use super::json::Settings;
 use super::registration::{self, Registered};
-use super::words::{FEW_WORDS, Words};
 use super::{
     Budget, Host, NO_MEMORY, Run, Shared, bits, budget_of, constants, first_line, helpers, json, msgpack,
     packing, random_numbers, strings, values,
 };
-use crate::base::dialect::{Dialect, Version};
-use crate::spec::{Registry, Specs};
-
-/// The units of work of a command, beside its bytes and its keys.
-const CALL_UNITS: u64 = 20;
+use crate::base::dialect::Version;
 
 /// The bytes of code that are compiled between two looks at the budget.
 const PIECE_BYTES: usize = 1024;
 
 /// A machine keeps at most this much garbage between scripts, beside as much as it has in use. Each group has a machine.
 const GARBAGE_BYTES_MAX: usize = 4 << 20;
-
-/// A byte of an argument or of a reply takes at most this much of Lua's memory.
-const VALUE_BYTES_PER_BYTE_MAX: usize = 128;
 
 const SANDBOX: &str = include_str!("sandbox.lua");
 
@@ -53,6 +47,7 @@ pub(super) struct Machine {
     /// The version among its constants.
     version: Version,
     shared: Rc<Shared>,
+    bridge: Rc<Bridge>,
     budget: Rc<Budget>,
     /// The entrances of the sandbox.
     run: Function,
@@ -100,7 +95,7 @@ impl Machine {
         given.set("string", strings::library(&lua)?)?;
         given.set("compile", compiler(&lua)?)?;
         given.set("budget", budget_functions(&lua)?)?;
-        given.set("few_words", FEW_WORDS)?;
+        given.set("calling", calling::library(&lua, &shared, role.chunk())?)?;
         let libraries = lua.create_table()?;
         libraries.set("bit", bits::library(&lua)?)?;
         libraries.set("cjson", json::library(&lua, &shared.json)?)?;
@@ -113,7 +108,19 @@ impl Machine {
         lua.set_globals(globals)?;
         lua.set_memory_limit(budget.lua_bytes_max())?;
         let (budget, kept_bytes) = (Rc::clone(budget), lua.used_memory());
-        Ok(Machine { lua, role, version, shared, budget, run, load, compile, is_spoiled: false, kept_bytes })
+        Ok(Machine {
+            bridge: Bridge::of(&lua),
+            lua,
+            role,
+            version,
+            shared,
+            budget,
+            run,
+            load,
+            compile,
+            is_spoiled: false,
+            kept_bytes,
+        })
     }
 
     /// Compiles code into the registry, because Lua has room for only eight thousand handles outside of it.
@@ -158,33 +165,11 @@ impl Machine {
         shared.speaks_resp3.set(false);
         *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
         *shared.json.borrow_mut() = Settings::default();
-        let (mut words, mut reply) = (Words::new(self.budget.dialect.get()), Vec::new());
-        let answer = lua.scope(|scope| {
+        let answer = self.bridge.serve(&mut Calling::new(lua, shared, run, host), || {
             budget.enter()?;
-            let ask = |lua: &Lua, (raises, count, a, b, c, d): (Option<bool>, usize, _, _, _, _)| {
-                let words = words.read(&[a, b, c, d], count);
-                let Some(raises) = raises else {
-                    return match words.and_then(|words| permits(&words, host, self.budget.dialect.get())) {
-                        Ok(permits) => Ok((Value::Boolean(permits), false)),
-                        Err(problem) => Ok((problem.into_lua(lua)?, true)),
-                    };
-                };
-                self.call(raises, words.as_deref(), host, &mut reply)
-            };
-            let strings = |all: &[&[u8]]| {
-                let table = lua.create_table_with_capacity(all.len(), 0)?;
-                for text in all {
-                    budget.spend_on(text.len())?;
-                    table.raw_push(lua.create_string(text)?)?;
-                }
-                Ok::<_, mlua::Error>(table)
-            };
-            let bytes = run.keys.iter().chain(run.args).map(|text| 1 + text.len()).sum();
-            let (keys, args, ask) = self.make_values(bytes, || {
-                Ok((strings(run.keys)?, strings(run.args)?, scope.create_function_mut(ask)?))
-            })?;
-            self.run.call((code, self.role == Role::Functions, keys, args, ask))
+            self.run.call((code, self.role == Role::Functions))
         });
+        shared.reply.take();
         let reply = match self.outcome(answer) {
             Ok(value) => values::write(&self.lua, &value, self.shared.speaks_resp3.get()),
             Err(raised) => {
@@ -198,18 +183,6 @@ impl Machine {
         };
         self.collect_garbage();
         reply
-    }
-
-    /// Has `make` turn `bytes` into values. The limit on memory is lifted if they surely fit, because under a limit each value takes
-    /// a protected call.
-    fn make_values<R>(&self, bytes: usize, make: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
-        if self.lua.used_memory() + bytes * VALUE_BYTES_PER_BYTE_MAX > self.budget.lua_bytes_max() / 2 {
-            return make();
-        }
-        let limit = self.lua.set_memory_limit(0)?;
-        let made = make();
-        self.lua.set_memory_limit(limit)?;
-        made
     }
 
     /// Gives back the memory that a large script has left. Lua collects only while a script runs.
@@ -246,44 +219,6 @@ impl Machine {
                 Err(Value::Error(Box::new(error)))
             }
         }
-    }
-
-    /// `redis.call` and `redis.pcall`: answers the reply, and whether it is an error.
-    fn call(
-        &self,
-        raises: bool,
-        words: Result<&[&[u8]], &&str>,
-        host: &mut dyn Host,
-        reply: &mut Vec<u8>,
-    ) -> mlua::Result<(Value, bool)> {
-        let Machine { lua, shared, budget, .. } = self;
-        budget.spend(CALL_UNITS)?;
-        reply.clear();
-        match words {
-            Ok(words) => budget.include(|| host.call(words, reply)),
-            Err(problem) => *reply = values::error(&format!("ERR {problem}")),
-        }
-        budget.spend_on(words.unwrap_or_default().iter().map(|word| word.len()).sum())?;
-        let has_failed = reply.first() == Some(&b'-');
-        // The command has had its effect, so the script must not go on without its reply.
-        let value = self
-            .make_values(reply.len(), || values::read(lua, budget, reply, shared.speaks_resp3.get()))
-            .inspect_err(|_| budget.stop_for_memory())?;
-        if let Value::Table(table) = &value
-            && has_failed
-            && raises
-        {
-            // The function that asked stands above this one and `redis.call`.
-            let line = (1..8).find_map(|level| {
-                lua.inspect_stack(level, |frame| {
-                    let is_script = frame.source().source.is_some_and(|source| source == self.role.chunk());
-                    frame.current_line().filter(|_| is_script)
-                })
-                .flatten()
-            });
-            table.raw_set("line", line.unwrap_or(1))?;
-        }
-        Ok((value, has_failed))
     }
 }
 
@@ -325,13 +260,4 @@ fn compiler(lua: &Lua) -> mlua::Result<Function> {
         budget.look()?;
         compiled
     })
-}
-
-/// `redis.acl_check_cmd`.
-fn permits(words: &[&[u8]], host: &dyn Host, dialect: Dialect) -> Result<bool, &'static str> {
-    let spec = Registry::named(words).ok_or("Invalid command passed to redis.acl_check_cmd()")?;
-    if dialect.is_8() && !spec.takes(words.len()) {
-        return Err("Wrong number of args for redis.acl_check_cmd()");
-    }
-    Ok(host.permits(words))
 }

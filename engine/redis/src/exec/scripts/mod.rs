@@ -1,8 +1,10 @@
 //! Lua 5.1 for EVAL and FCALL: scripts in a sandbox, with a budget of time.
 
 mod bits;
+mod bridge;
 mod budget;
 mod cache;
+mod calling;
 mod functions;
 mod hook;
 mod json;
@@ -310,6 +312,8 @@ fn first_line(error: &mlua::Error) -> String {
 struct Shared {
     /// What `redis.setresp` chose.
     speaks_resp3: Cell<bool>,
+    /// The reply that the bridge has left to its fallback.
+    reply: Cell<Vec<u8>>,
     random: RefCell<fastrand::Rng>,
     json: Rc<RefCell<Settings>>,
     /// The functions of the library that is loading.

@@ -256,36 +256,17 @@ local function result(is_done, ...)
     error((...), 0)
 end
 
--- The function that carries out commands while a script runs. Its first argument says whether an error will be raised; with `nil` it
--- only checks the user's rights. The number of words follows, and the words. Many travel as a table, because they may fill the stack.
-local carry_out
-local redis, FEW_WORDS = given.redis, given.few_words
+-- `bridged` makes a function that runs a command, or only checks the right to it. Its fallback returns what is no short scalar.
+-- `last_reply` is told whether an error will be raised. Without that argument it gives what was wrong with a check.
+local redis, inputs, bridged, last_reply = given.redis, given.calling.inputs, given.calling.bridged, given.calling.last_reply
 
-local function ask(raises, ...)
-    local count = select("#", ...)
-    if count > FEW_WORDS then return carry_out(raises, count, { ... }) end
-    return carry_out(raises, count, ...)
-end
-
-function redis.call(...)
-    local count, reply, has_failed = select("#", ...)
-    if count > FEW_WORDS then
-        reply, has_failed = carry_out(true, count, { ... })
-    else
-        reply, has_failed = carry_out(true, count, ...)
-    end
+redis.call = bridged(false, function()
+    local reply, has_failed = last_reply(true)
     if has_failed then error(reply) end
     return reply
-end
-
-function redis.pcall(...)
-    return (ask(false, ...))
-end
-
-function redis.acl_check_cmd(...)
-    local answer, has_failed = ask(nil, ...)
-    return result(not has_failed, answer)
-end
+end)
+redis.pcall = bridged(false, function() return (last_reply(false)) end)
+redis.acl_check_cmd = bridged(true, function() error(last_reply(), 0) end)
 
 for library, functions in pairs(fallible) do
     local all = given[library] or {}
@@ -318,8 +299,9 @@ behind[setmetatable(environment, visible)] = globals
 local function failed(what) return what end
 
 -- Runs a script, or a function of a library.
-local function run(code, is_function, keys, args, call)
-    visible.__index, carry_out = globals, call
+local function run(code, is_function)
+    local keys, args = inputs()
+    visible.__index = globals
     if is_function then return xpcall(function() return code(keys, args) end, failed) end
     globals.KEYS, globals.ARGV = keys, args
     local is_done, answer = xpcall(code, failed)

@@ -8,6 +8,8 @@ impl Host for Echo {
         *out = match args {
             [b"fail"] => b"-ERR it failed\r\n".to_vec(),
             [b"map"] => b"%1\r\n$1\r\na\r\n:1\r\n".to_vec(),
+            [b"panic"] => std::panic::resume_unwind(Box::new("of the host")),
+            [b"bulk", text] => [format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat(),
             [b"nothing"] => b"$-1\r\n".to_vec(),
             [b"score"] => b",1.5\r\n".to_vec(),
             args => [b"+", &args.concat()[..], b"\r\n"].concat(),
@@ -245,4 +247,24 @@ fn a_table_that_repeats_another_has_a_bounded_text() {
     let table = "local a = ('x'):rep(2^20) for _ = 1, 15 do a = {a, a, a, a} end";
     assert!(run(&format!("{table} return a")).contains("longer than 32 MiB"));
     assert!(run(&format!("{table} return cmsgpack.pack(a)")).contains("more than 64 MiB"));
+}
+
+#[test]
+fn calls_work_in_coroutines_and_callbacks_and_with_any_bytes() {
+    holds(
+        r"assert(redis.call('bulk', '') == '' and redis.call('bulk', '\r\n\0') == '\r\n\0')
+        local long = string.rep('x', 3000000)
+        assert(redis.call('bulk', long) == long)
+        local next = coroutine.wrap(function() for i = 1, 9999 do coroutine.yield(redis.call('bulk', i)) end end)
+        for i = 1, 9999 do assert(next() == tostring(i)) end
+        assert(string.gsub('bulk a', '(%a+) (%a)', redis.call) == 'a')
+        assert(not pcall(redis.call) and not pcall(redis.call, 'a', {}) and redis.pcall('a', nil).err)",
+    );
+    assert!(run("local a\nreturn redis.call('fail')").ends_with("@user_script:2.|"));
+}
+
+#[test]
+fn a_panic_of_the_host_passes_lua_and_reaches_the_caller() {
+    let panic = std::panic::catch_unwind(|| run("redis.call('panic')")).unwrap_err();
+    assert_eq!(panic.downcast_ref(), Some(&"of the host"));
 }
