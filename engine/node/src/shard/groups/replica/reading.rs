@@ -138,7 +138,9 @@ impl Replica {
         answers: &mut Answers,
     ) -> bool {
         let Replica { machine, attempts, readiness, reply, reads, deferred_reads, raft, .. } = self;
-        let arena_bytes_max = answers.arena_bytes() + SERVED_BYTES_MAX;
+        // The first line could take every portion from the second.
+        let arena_bytes_max =
+            if reads.has_both_lines() { usize::MAX } else { answers.arena_bytes() + SERVED_BYTES_MAX };
         let mut answer = |answers: &mut Answers, to: ReplyTo, query: &[u8]| {
             let place = answers.next();
             match ready.take().filter(|(asked, _)| asked[..] == *query) {

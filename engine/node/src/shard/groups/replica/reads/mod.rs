@@ -236,8 +236,8 @@ impl ReadQueue {
         prefetch: impl Fn(&mut dyn Iterator<Item = &[u8]>),
         mut answer: impl FnMut(ReplyTo, &[u8]) -> Option<usize>,
     ) -> bool {
-        let mut oldest_waiting = u64::MAX;
-        for line in [&mut self.independent, &mut self.ordered] {
+        let (mut oldest_waiting, mut is_done) = (u64::MAX, true);
+        'lines: for line in [&mut self.independent, &mut self.ordered] {
             while let Some(read) = line.reads.front() {
                 let (Position { at, visible, unix_ms }, query) =
                     (read.position, &line.bytes[read.start..read.end]);
@@ -271,8 +271,8 @@ impl ReadQueue {
                     && !runtime::mutant!("read.passes_own_cold_read");
                 let Some(place) = (if is_behind_cold { None } else { answer(read.head.reply_to, query) })
                 else {
-                    self.postponed = read.number;
-                    return false;
+                    (self.postponed, is_done) = (read.number, false);
+                    break 'lines;
                 };
                 let read = line.pop_front();
                 self.answered.push(read.head.deadline);
@@ -285,7 +285,12 @@ impl ReadQueue {
             }
         }
         self.trim();
-        true
+        is_done
+    }
+
+    /// Whether independent and ordered reads wait.
+    pub(crate) fn has_both_lines(&self) -> bool {
+        !self.independent.reads.is_empty() && !self.ordered.reads.is_empty()
     }
 
     /// Whether reads may pass the postponed one. One that has tried to pass itself is not passed, so that held requests get their turn.
