@@ -99,7 +99,7 @@ impl MoreArgs {
         // Other runs and other keys get other seeds, so that they do not repeat the same values and times.
         let prefix = self.key_prefix.iter().flat_map(|prefix| prefix.bytes()).map(u64::from);
         let mix = |all: u64, part: u64| (all ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        workload.seed ^= prefix.chain([self.first_key, run.into()]).fold(0, mix);
+        workload.seed = workload.seed.wrapping_add(prefix.chain([self.first_key, run.into()]).fold(0, mix));
         workload
     }
 }

@@ -40,6 +40,8 @@ pub(super) fn groups(targets: &[std::net::SocketAddr], is_ringraft: bool) -> Opt
 
 /// The result of one side: the findings of a run, or the curve of a sweep.
 pub(super) trait Outcome: Serialize + Clone {
+    /// Takes the rate of the preload from the first run, which alone may have had one.
+    fn take_preload_of(&mut self, _first: &Self) {}
     /// The result for a terminal.
     fn text(&self) -> String;
 
@@ -87,9 +89,9 @@ pub(super) struct Measured<T = Findings> {
     runs: Vec<T>,
 }
 
-/// The headline figure of a run that came to its end.
+/// The headline figure of a run that came to its end. A sweep that has kept no rate counts as 0.
 fn finished_figure<T: Outcome>(run: &T) -> Option<f64> {
-    run.headline().1.filter(|_| !run.is_interrupted())
+    (!run.is_interrupted()).then(|| run.headline().1.unwrap_or(0.0))
 }
 
 impl<T: Outcome> Measured<T> {
@@ -121,6 +123,7 @@ impl<T: Outcome> Measured<T> {
             .spread
             .and_then(|spread| self.runs.iter().find(|run| finished_figure(*run) == Some(spread.median)));
         self.findings = median.unwrap_or(&self.runs[0]).clone();
+        self.findings.take_preload_of(&self.runs[0]);
         let of_run = |(number, run): (u32, &T)| {
             run.warnings().into_iter().map(move |text| format!("run {number}: {text}"))
         };

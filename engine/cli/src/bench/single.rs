@@ -14,6 +14,10 @@ const HEADROOM: f64 = 1.1;
 
 // With a fixed rate latency leads, because all sides that keep the rate have the same throughput.
 impl Outcome for Findings {
+    fn take_preload_of(&mut self, first: &Findings) {
+        self.preload_per_second = self.preload_per_second.or(first.preload_per_second);
+    }
+
     fn text(&self) -> String {
         Findings::text(self)
     }
