@@ -72,7 +72,10 @@ impl Readiness {
 const ENTRIES_AFTER_MISS: u64 = 1024;
 
 /// Writes are appended after this many rounds of loading, even if they still miss blocks.
-const LOADS_MAX: u8 = 12;
+const LOADS_MAX: u8 = 32;
+/// After this many rounds only a few writes go on loading. The blocks of many deep searches would evict each other.
+const WIDE_LOADS: u8 = 4;
+const DEEP_WRITES_MAX: usize = 4;
 
 /// How a leader takes its next plain writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -120,6 +123,7 @@ impl ColdWrites {
                 if awaited == Some(round) =>
             {
                 if probed > 0 && loads + 1 < LOADS_MAX && !runtime::mutant!("write.loads_once") {
+                    let probed = if loads < WIDE_LOADS { probed } else { probed.min(DEEP_WRITES_MAX) };
                     *self = ColdWrites::Loaded { writes: warm + probed, loads: loads + 1 };
                 } else {
                     self.end_loading(last);
