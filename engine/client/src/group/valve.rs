@@ -67,6 +67,14 @@ impl Group {
         answer
     }
 
+    /// Opens the valves of all groups behind its link, whose node is about to stop.
+    #[doc(hidden)]
+    pub fn open_all_valves(&self) {
+        let closed =
+            Vec::from_iter(lock(&CLOSED).keys().copied().filter(|(link, _)| *link == self.identity().0));
+        closed.into_iter().for_each(|(_, id)| Group { id, ..self.clone() }.open_valve());
+    }
+
     /// Sends the held commands. It keeps the lock meanwhile, so that no later command passes them.
     fn open_valve(&self) {
         let mut closed = lock(&CLOSED);

@@ -35,6 +35,8 @@ pub use ready::{ReadyError, Waiting};
 /// One node of a cluster, running in this process. Dropping it stops it as [`Engine::shutdown`] does, and logs
 /// an error that `shutdown` would return.
 pub struct Engine {
+    /// It is dropped before the node stops.
+    valves: Valves,
     running: Running,
     link: Arc<NodeLink>,
     /// Its clones share what they know of hot keys.
@@ -42,6 +44,15 @@ pub struct Engine {
     ending: Arc<Mutex<Ending>>,
     /// It listens for no peers.
     is_solitary: bool,
+}
+
+/// Sends the writes that wait for a transaction when it is dropped.
+struct Valves(Group);
+
+impl Drop for Valves {
+    fn drop(&mut self) {
+        self.0.open_all_valves();
+    }
 }
 
 /// Why the node has ended by itself, and the futures that wait for that.
@@ -84,7 +95,14 @@ impl Engine {
         let running = Running::start(config, make_apps)?;
         let link = Arc::new(NodeLink::new(Arc::clone(&running.directory), running.deadline));
         let map = Map::new(Group::new(GroupId(1), link.clone()));
-        Ok(Engine { running, link, map, ending, is_solitary })
+        Ok(Engine {
+            valves: Valves(Group::new(GroupId(1), link.clone())),
+            running,
+            link,
+            map,
+            ending,
+            is_solitary,
+        })
     }
 
     /// The settings of node `node` as a guest in a program, with its data in `data_dir`. A new node has one shard and one group,
@@ -193,6 +211,7 @@ impl Engine {
     /// # Errors
     /// [`Fatal`] when a shard had panicked, or hangs. The thread of a hung shard is left behind, and sends nothing more.
     pub fn shutdown(mut self) -> Result<(), Fatal> {
+        drop(self.valves);
         self.running.stop()
     }
 

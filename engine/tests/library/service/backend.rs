@@ -257,3 +257,19 @@ fn a_released_map_gets_transactions_with_its_upgrade_and_keeps_its_revisions() {
     assert!(matches!(map.watch("n", 0).changes().wait(), Err(MapError::TooOld { .. })));
     assert_eq!(map.watch("kept", 0).changes().wait(), Ok(vec![("kept".into(), Some("new".into()))]));
 }
+
+#[test]
+fn writes_that_wait_for_a_transaction_outlast_a_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = Database::open(dir.path()).unwrap();
+    let mut tx = db.begin().wait().unwrap();
+    // Four losses set the brake, and show that nobody awaits the answers.
+    for run in ["1", "2", "3", "4"] {
+        tx.put("copy", tx.get("hot").wait().unwrap().unwrap_or_default());
+        drop(db.put("hot", run));
+        tx = tx.commit_or_restart().wait().unwrap().unwrap();
+    }
+    drop(db.put("hot", "held"));
+    drop(db);
+    assert_eq!(Database::open(dir.path()).unwrap().get("hot").wait().unwrap().unwrap(), b"held");
+}
