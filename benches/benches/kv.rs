@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use node::app::bundle::Bundle;
-use node::app::rounds::{Job, RoundBundle, Share};
+use node::app::rounds::{Handling, RoundBundle, Share};
 use node::app::{Ahead, App, Cost, Intake, PREFETCHED_MAX, Pass};
 use raft::{EntryId, Index, Term};
 use ringraft::Level;
@@ -112,7 +112,7 @@ fn round_of(numbers: impl Iterator<Item = u32>) -> Arc<[RoundBundle]> {
     }
     Arc::from([RoundBundle {
         bytes: Bundle::into_logged(Bundle::encode(ROUND, &sections)),
-        job: Job::Answer,
+        handling: Handling::Answer,
     }])
 }
 

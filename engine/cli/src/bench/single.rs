@@ -66,7 +66,7 @@ fn seconds(us: u64) -> f64 {
     Duration::from_micros(us).as_secs_f64()
 }
 
-/// The axis of time, and each side's line of the `height` that an interval of so many seconds has.
+/// The time axis of a chart, and one line for each side. `height` computes a value from an interval and its length in seconds.
 fn over_time(sides: &[Measured], height: impl Fn(&Interval, f64) -> Option<f64>) -> (Axis, Vec<Line>) {
     let line = |side: &Measured| -> Line {
         let (mut points, mut from) = (Vec::new(), 0.0);

@@ -20,12 +20,12 @@ pub struct RoundBundle {
     /// Its encoding.
     pub bytes: Vec<u8>,
     /// What is to be done with it.
-    pub job: Job,
+    pub handling: Handling,
 }
 
 /// What a round does with a bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
+pub enum Handling {
     /// It applies the writes. The reads are left out, and the answer is empty.
     Apply,
     /// It runs all commands, since somebody waits for the answer.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use foldhash::HashSet;
 use node::app::bundle::Bundle;
-use node::app::rounds::{Job, RoundBundle, Share, Shares, WorkerCache};
+use node::app::rounds::{Handling, RoundBundle, Share, Shares, WorkerCache};
 use node::app::{PREFETCHED_MAX, Pass};
 use node::base::serial::Serial;
 use redis::notice::{Notice, Tuning};
@@ -64,9 +64,13 @@ impl Kv {
         ranges: &[Range<usize>],
     ) -> Result<Shares, Serial> {
         assert!(!self.group.round.get_mut().is_under_way(), "rounds follow each other");
-        let decides = matches!(bundles[0].job, Job::Decide { .. });
+        let decides = matches!(bundles[0].handling, Handling::Decide { .. });
         if !decides {
-            self.group.round.get_mut().awaited.extend(bundles.iter().map(|bundle| bundle.job == Job::Answer));
+            self.group
+                .round
+                .get_mut()
+                .awaited
+                .extend(bundles.iter().map(|bundle| bundle.handling == Handling::Answer));
         }
         if self.slots() != (0..redis::SLOT_COUNT) || self.group.export.get_mut().is_some() {
             return Err(Serial::Locks);
@@ -155,12 +159,12 @@ impl Share for KvShare {
             Databases::of_excerpt(self.databases.clone()),
         );
         (kv.tuning, kv.random, kv.discarded) = (self.tuning, self.seed.into(), Some(Vec::new()));
-        match self.bundles[0].job {
-            Job::Decide { are_forwarded } => {
+        match self.bundles[0].handling {
+            Handling::Decide { are_forwarded } => {
                 kv.databases.scripts = self.scripts.take().unwrap_or_default();
                 self.draft = Some(self.decide_bundles(&kv, &lookups, are_forwarded, cache));
             }
-            Job::Apply | Job::Answer => self.output = self.run_bundles(&mut kv, &lookups),
+            Handling::Apply | Handling::Answer => self.output = self.run_bundles(&mut kv, &lookups),
         }
         self.loan.close(&mut kv.store, MOVED_PER_WRITE * usize::try_from(kv.eviction.writes).unwrap_or(0));
         (self.counts, self.counting, self.eviction, self.databases) =
@@ -199,7 +203,7 @@ impl KvShare {
 
     fn run_bundles(&self, kv: &mut Kv, lookups: &Lookups) -> Output {
         let (mut output, mut stops, mut own) = (Output::default(), [None; PARTITIONS], Vec::new());
-        for (number, RoundBundle { bytes, job }) in self.bundles.iter().enumerate() {
+        for (number, RoundBundle { bytes, handling }) in self.bundles.iter().enumerate() {
             let bundle = Bundle::decode(bytes).expect("a round has only bundles");
             kv.advance(if bundle.is_logged { bundle.time_ms } else { 0 });
             own.clear();
@@ -209,7 +213,7 @@ impl KvShare {
                 kv.prefetch_for(&mut some.iter().map(|(_, piece)| *piece));
                 for &piece @ (partition, _) in some {
                     let run = |out: &mut Vec<u8>| {
-                        self.run_one(kv, lookups, (&bundle, *job == Job::Answer), piece, out)
+                        self.run_one(kv, lookups, (&bundle, *handling == Handling::Answer), piece, out)
                     };
                     if let Some(reason) =
                         stops[partition].or_else(|| put_reply(&mut output.replies, run).err())

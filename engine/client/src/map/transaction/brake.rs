@@ -107,6 +107,7 @@ pub(in crate::map) fn delay_of(group: &Group, commit: &Commit) -> Option<BoxFutu
         .find(|(_, state)| now < state.until && state.spans.iter().any(|span| commit.writes_in(span)))?;
     let closes_valve = state.losses >= LOSSES_BEFORE_VALVE && !mutant!("map.valve_stays_open");
     let ((writer, mut released), mut until) = (completion(), state.until);
+    // Writers that have given up are dropped before the list grows.
     if state.writers.len() == state.writers.capacity() {
         state.writers.retain(Completer::is_awaited);
         state.writers.reserve(state.writers.len());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use node::app::bundle::{Bundle, BundleAnswer};
-use node::app::rounds::{Job, RoundBundle};
+use node::app::rounds::{Handling, RoundBundle};
 use node::app::{App, Decided, Matter, Pass, Ran, Stored};
 use node::base::level::Level;
 use node::request::{Kind, ReplyTo, RequestHead};
@@ -65,7 +65,7 @@ fn pack(commands: &[Vec<u8>], time_ms: u64) -> (Packed, RoundBundle) {
     assert!(packed.singles().iter().map(|single| &single.bytes).eq(commands));
     let mut bytes = Bundle::into_logged(packed.request.bytes.clone());
     Bundle::stamp(&mut bytes, time_ms);
-    (packed, RoundBundle { bytes, job: Job::Answer })
+    (packed, RoundBundle { bytes, handling: Handling::Answer })
 }
 
 /// Random commands that can be cut, and the other writes that were drawn with them.
@@ -150,7 +150,7 @@ fn no_reply_and_no_state_depends_on_bundles_or_on_the_number_of_workers() {
             .pop()
             .and_then(Decided::into_command);
         if let Some(bytes) = due.filter(|due| Bundle::logged(due).is_some()) {
-            let bundles = Arc::from([RoundBundle { bytes, job: Job::Apply }]);
+            let bundles = Arc::from([RoundBundle { bytes, handling: Handling::Apply }]);
             expiries += round(&mut parallel, &bundles, 3).1 + round(&mut serial, &bundles, 0).1;
             apply(&mut single, &time);
             assert_eq!(parallel.len(), single.len(), "step {step}");
@@ -202,8 +202,8 @@ fn a_script_has_the_same_effect_in_a_bundle_as_alone() {
             }
         }
         let (packed, bundles): (Vec<_>, Vec<_>) = requests.chunks(3).map(|some| pack(some, time_ms)).unzip();
-        let job = Job::Decide { are_forwarded: false };
-        let bundles = Arc::from_iter(bundles.into_iter().map(|bundle| RoundBundle { job, ..bundle }));
+        let handling = Handling::Decide { are_forwarded: false };
+        let bundles = Arc::from_iter(bundles.into_iter().map(|bundle| RoundBundle { handling, ..bundle }));
         run_shares(&mut bundled, &bundles, rng.usize(..4));
         let answers = decide(&mut bundled, time_ms, &[&bundles[0].bytes, &bundles[1].bytes]);
         let alone = |kv: &mut Kv, request: &Vec<u8>| {

@@ -9,7 +9,7 @@ use super::round::{NextBundle, Round};
 use super::states::NextEntries;
 use super::task::Undecided;
 use crate::app::bundle::{Bundle, SCRIPT_WEIGHT};
-use crate::app::rounds::{Job, RoundBundle};
+use crate::app::rounds::{Handling, RoundBundle};
 use crate::base::health::Doing;
 use crate::base::serial::Serial;
 use crate::options::Rounds;
@@ -89,7 +89,7 @@ impl Replica {
         let own_commit = Some(self.raft.committed()).filter(|_| self.raft.is_leader()).unwrap_or_default();
         self.reads.take_bundles(last, (own_commit, is_leased), |to, query| {
             round.readers.push(to);
-            bundles.push(RoundBundle { bytes: query.to_vec(), job: Job::Answer });
+            bundles.push(RoundBundle { bytes: query.to_vec(), handling: Handling::Answer });
         });
         if bundles.is_empty() {
             assert!(self.next_bundle == NextBundle::Read, "the entry is still at hand");
@@ -136,7 +136,7 @@ impl Replica {
         let stamped = |command: &Vec<u8>| {
             let mut bytes = Bundle::logged(command).map(|_| command.clone())?;
             Bundle::stamp(&mut bytes, undecided.unix_ms);
-            Some(RoundBundle { bytes, job: Job::Decide { are_forwarded: undecided.are_forwarded } })
+            Some(RoundBundle { bytes, handling: Handling::Decide { are_forwarded: undecided.are_forwarded } })
         };
         let bundles = undecided.commands.iter().map_while(stamped).collect();
         let mut round = Box::new(Round { bundles, undecided: Some(undecided), ..Round::default() });
@@ -205,7 +205,7 @@ impl Replica {
             round.entries.push(entry.id);
             bundles.push(RoundBundle {
                 bytes: entry.command.to_vec(),
-                job: if is_awaited { Job::Answer } else { Job::Apply },
+                handling: if is_awaited { Handling::Answer } else { Handling::Apply },
             });
         }
 

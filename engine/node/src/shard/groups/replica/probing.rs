@@ -24,7 +24,7 @@ use crate::shard::groups::router::Router;
 const WRITES_MAX: usize = 256;
 /// The most bytes of writes that are probed for warmth at a time, since that is done outside of a task.
 const WARM_BYTES_MAX: usize = 16 << 10;
-/// The same for their [work](pulse::work).
+/// The most [work](pulse::work) for one such probe.
 const WARM_UNITS_MAX: u64 = 20_000;
 /// No write passes more held requests than this, which bounds the search.
 const PASSED_MAX: usize = 1024;
@@ -75,7 +75,7 @@ impl Replica {
         if self.is_busy() { 0 } else { places.nth(writes).unwrap_or(requests.len()) }
     }
 
-    /// Probes the first `count` plain writes after so many `loads` for them, and returns how many may be appended.
+    /// Probes the first `count` plain writes, and returns how many may be appended. `loads` counts their earlier rounds of loading.
     fn probe_writes(
         &mut self,
         requests: &[Offer<'_>],
@@ -93,6 +93,7 @@ impl Replica {
                 lookups.look_ahead(1, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
                 lookups.has_missed()
             };
+            // All writes are probed, so that one round loads their blocks.
             if writes.iter().filter(misses).count() > 0 { Ended::Probed } else { Ended::FoundWarm }
         });
         if !matches!(ended, Some(Ended::FoundWarm)) {

@@ -62,7 +62,7 @@ impl Replica {
         stretch
     }
 
-    /// The same behind entries that add at most `pending` to a key.
+    /// Screens a stretch, given that the unapplied entries add at most `pending` bytes to a key.
     fn stretch_after(&self, mut pending: u64, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
         let (mut between, mut last) = (0, SmallVec::new());
         let round_max = if self.has_applied_all() { ROUND_REQUESTS_MAX } else { 1 };

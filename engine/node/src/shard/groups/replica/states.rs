@@ -86,7 +86,7 @@ pub(super) enum ColdWrites {
     Expected { loaded: usize, until: Index },
     /// Only warm writes, while the cold writes wait for their blocks.
     Loading(Loading),
-    /// This many after another probe, since the blocks of their `loads` may lead to further ones.
+    /// The first `writes` are probed again, since a loaded block may lead to another.
     Loaded { writes: usize, loads: u8 },
 }
 
