@@ -5,14 +5,14 @@
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
-use ringraft_tests::node_sim::library::{locks, map_transactions, updates};
+use ringraft_tests::node_sim::library::{cold_keys, locks, map_transactions, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    balancing_scripts, bundle_scripts, clock_scripts, compaction_scripts, deadline_scripts, failover_scripts,
-    grey_scripts, group_state_scripts, limit_scripts, message_scripts, moving_scripts, placing_scripts,
-    race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
-    transfer_scripts, wrong_disk_scripts,
+    balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
+    failover_scripts, grey_scripts, group_state_scripts, limit_scripts, message_scripts, moving_scripts,
+    placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
+    storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use testkit::needs::size;
 
@@ -957,7 +957,7 @@ fn compactions_outlast_power_cuts() {
 
 #[test]
 fn a_cold_read_holds_up_only_its_connection() {
-    on_many_seeds(compaction_scripts::a_cold_read_holds_up_only_its_connection);
+    on_many_seeds(cold_scripts::a_cold_read_holds_up_only_its_connection);
 }
 
 #[test]
@@ -967,17 +967,17 @@ fn reads_pass_slowed_writers() {
 
 #[test]
 fn writes_load_their_blocks_before_they_commit() {
-    on_many_seeds(compaction_scripts::writes_load_their_blocks_before_they_commit);
+    on_many_seeds(cold_scripts::writes_load_their_blocks_before_they_commit);
 }
 
 #[test]
 fn warm_and_cold_writes_outlast_their_leader() {
-    on_many_seeds(compaction_scripts::warm_and_cold_writes_outlast_their_leader);
+    on_many_seeds(cold_scripts::warm_and_cold_writes_outlast_their_leader);
 }
 
 #[test]
 fn reads_do_not_starve_without_a_cache() {
-    on_many_seeds(compaction_scripts::reads_do_not_starve_without_a_cache);
+    on_many_seeds(cold_scripts::reads_do_not_starve_without_a_cache);
 }
 
 #[test]
@@ -1032,7 +1032,7 @@ fn a_split_loses_no_write_of_a_bundle() {
 
 #[test]
 fn writes_load_the_parts_of_large_values() {
-    on_many_seeds(compaction_scripts::writes_load_the_parts_of_large_values);
+    on_many_seeds(cold_scripts::writes_load_the_parts_of_large_values);
 }
 
 #[test]
@@ -1058,4 +1058,34 @@ fn bundled_scripts_outlast_their_leader() {
 #[test]
 fn small_stores_share_their_commits() {
     on_many_seeds(limit_scripts::small_stores_share_their_commits);
+}
+
+#[test]
+fn every_cold_request_holds_up_only_its_connection() {
+    on_many_seeds(cold_scripts::every_cold_request_holds_up_only_its_connection);
+}
+
+#[test]
+fn cold_requests_are_not_doubled() {
+    on_many_seeds(cold_scripts::cold_requests_are_not_doubled);
+}
+
+#[test]
+fn a_killed_cold_script_does_not_run_again() {
+    on_many_seeds(cold_scripts::a_killed_cold_script_does_not_run_again);
+}
+
+#[test]
+fn a_script_in_a_bundle_can_be_killed() {
+    on_many_seeds(bundle_scripts::a_script_in_a_bundle_can_be_killed);
+}
+
+#[test]
+fn bundles_of_scripts_starve_no_request() {
+    on_many_seeds(bundle_scripts::bundles_of_scripts_starve_no_request);
+}
+
+#[test]
+fn cold_calls_hold_up_only_their_program() {
+    on_many_seeds(cold_keys::cold_calls_hold_up_only_their_program);
 }

@@ -58,6 +58,8 @@ pub use entry::command::{Batch, Call, Command, Condition, List};
 pub use entry::{codec, codec::DecodeError, command};
 pub use exec::carrying::{Carrying, Ranking};
 pub use exec::deciding::{Decided, Decider, PieceDecider, Traces};
+#[doc(hidden)]
+pub use exec::scripts::KILLED;
 pub use exec::work::{Job, PRUNED_MAX, execute, knows, may_be_no_op, no_op_reply, read};
 pub use exec::{
     broadcast::Broadcast,

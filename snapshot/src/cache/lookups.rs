@@ -34,7 +34,7 @@ pub struct Attempts {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PausedLook {
     ahead_blocks: Option<usize>,
-    has_missed: bool,
+    misses: u64,
     missed_bytes: u64,
     is_looking_ahead: bool,
     drops_panics: bool,
@@ -55,7 +55,7 @@ struct Inner {
     may_miss: Cell<bool>,
     /// Only resident blocks are read, and a walk that misses wants at least so many.
     ahead_blocks: Cell<Option<usize>>,
-    has_missed: Cell<bool>,
+    misses: Cell<u64>,
     /// What the look under way has wanted, also for rounds that were loaded while it was paused.
     missed_bytes: Cell<u64>,
     /// The look under way serves only to find the blocks that it needs.
@@ -172,15 +172,6 @@ impl Lookups {
         self.0.is_looking_ahead.set(false);
     }
 
-    /// Whether `look` misses no block. Its lookups are not counted, and it requests no block, since the round counts as full meanwhile.
-    pub fn is_resident<R>(&self, look: impl FnOnce() -> Option<R>) -> bool {
-        let (counts, wanted_bytes) = (self.0.counts.get(), self.0.wanted_bytes.replace(ROUND_BYTES_MAX));
-        self.look_ahead(1, look);
-        self.0.counts.set(counts);
-        self.0.wanted_bytes.set(wanted_bytes);
-        !self.has_missed()
-    }
-
     /// Whether the result of the look under way will be dropped.
     pub(crate) fn drops_result(&self) -> bool {
         self.0.is_looking_ahead.get() || self.has_missed() && matches!(self.access(), Access::Resident)
@@ -216,7 +207,7 @@ impl Lookups {
     pub fn pause(&self) -> PausedLook {
         PausedLook {
             ahead_blocks: self.0.ahead_blocks.take(),
-            has_missed: self.0.has_missed.take(),
+            misses: self.0.misses.take(),
             missed_bytes: self.0.missed_bytes.take(),
             is_looking_ahead: self.0.is_looking_ahead.take(),
             drops_panics: self.0.drops_panics.take(),
@@ -227,7 +218,7 @@ impl Lookups {
     /// Goes on with a look that was set aside.
     pub fn resume(&self, look: PausedLook) {
         self.0.ahead_blocks.set(look.ahead_blocks);
-        self.0.has_missed.set(look.has_missed);
+        self.0.misses.set(look.misses);
         self.0.missed_bytes.set(look.missed_bytes);
         self.0.is_looking_ahead.set(look.is_looking_ahead);
         self.0.drops_panics.set(look.drops_panics);
@@ -243,13 +234,18 @@ impl Lookups {
 
     #[inline]
     pub(crate) fn forget_miss(&self) {
-        self.0.has_missed.set(false);
+        self.0.misses.set(0);
         self.0.missed_bytes.set(0);
     }
 
     /// Whether the last look missed a block.
     pub fn has_missed(&self) -> bool {
-        self.0.has_missed.get()
+        self.misses() > 0
+    }
+
+    /// How often it has missed one.
+    pub fn misses(&self) -> u64 {
+        self.0.misses.get()
     }
 
     /// Whether any block is not resident.
@@ -317,7 +313,7 @@ impl Lookups {
             Miss::NotResident(open, block) => (open, block),
         };
         runtime::mark!("cache.missed");
-        self.0.has_missed.set(true);
+        self.0.misses.update(|misses| misses + 1);
         IS_VOID.set(self.0.drops_panics.get());
         let Inner { wanted, wanted_bytes, missed_bytes, .. } = &*self.0;
         while wanted_bytes.get() < ROUND_BYTES_MAX {

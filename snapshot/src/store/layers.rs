@@ -382,6 +382,11 @@ impl Store {
         looked
     }
 
+    /// Whether it has files, and some block of its shard is not resident.
+    pub fn may_miss(&self) -> bool {
+        self.rows.files.as_ref().is_some_and(|files| files.lookups.may_miss())
+    }
+
     /// Runs `look` with reads that wait for the disk, and so miss no block.
     pub fn waiting<R>(&self, look: impl FnOnce() -> R) -> R {
         match &self.rows.files {

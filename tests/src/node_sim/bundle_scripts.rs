@@ -201,3 +201,45 @@ pub fn bundled_scripts_outlast_their_leader(mut random: Rng, trace: Trace) {
     script.claim(expected.eq(replies.iter().cloned()), &format!("the scripts give {replies:?}"));
     script.end();
 }
+
+/// SCRIPT KILL ends a script in a bundle, on a worker or in series. The other commands of that bundle take effect once.
+pub fn a_script_in_a_bundle_can_be_killed(mut random: Rng, trace: Trace) {
+    let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 1);
+    let endless = "EVAL \"redis.call('INCR',KEYS[1]) while true do end\" 1 n";
+    let lines = ["MSET a 1 b 2 c 3", "INCR n", endless, "EVAL \"return redis.call('INCR',KEYS[1])\" 1 n"];
+    for (leader, origin, count) in [(0, 0, 1), (0, 1, 3), (2, 1, 5)] {
+        script.lead(leader);
+        script.put(origin, "k", "new");
+        runtime::probe::take_marks();
+        script.send(origin, &lines.map(String::from));
+        script.pass(30 * MS);
+        script.claim(
+            !runtime::probe::take_marks().contains_key("bundle.returned"),
+            "the script has left its bundle",
+        );
+        script.send_aside(random.usize(..3), "SCRIPT KILL");
+        let replies = script.replies(lines.len());
+        let is_right = matches!(&replies[..], [_, Value::Integer(first), killed, Value::Integer(last)]
+            if (*first, *last) == (count, count + 1) && *killed == Value::Error(redis::KILLED.into()));
+        script.claim(is_right, &format!("the pipeline gives {replies:?}"));
+    }
+    script.end();
+}
+
+/// Bundles of scripts arrive faster than they are decided. A write between them is passed by one batch at most.
+pub fn bundles_of_scripts_starve_no_request(mut random: Rng, trace: Trace) {
+    let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 1);
+    // It takes 70 ms, so a round has time for six.
+    let slow = "EVAL \"for i=1,560000 do end return redis.call('INCR',KEYS[1])\" 1 n";
+    for step in 0..40 {
+        script.send_aside(0, slow);
+        if step == 10 {
+            script.send(0, &["GETDEL n".to_owned()]);
+        }
+        script.pass(if step < 10 { 6 * MS } else { 50 * MS });
+    }
+    let passed = script.replies(1).pop().and_then(|count| count.text()?.parse::<u32>().ok());
+    script.claim(passed.is_some_and(|count| count <= 20), &format!("{passed:?} scripts have come first"));
+    script.pass(5000 * MS);
+    script.end();
+}

@@ -1,4 +1,4 @@
-//! Scripts about compactions, slowed writers, and reads that wait for the disk.
+//! Scripts about compactions, slowed writers and long reads.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const MS: u64 = 1000;
 const KEYS: usize = 400;
 
 /// A cluster whose keys are in files, and whose first machine leads.
-fn on_files(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -> (Script, usize) {
+pub(super) fn on_files(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -> (Script, usize) {
     let nodes = [1, 3][random.usize(..2)];
     let mut script = Script::begin(random.fork(), trace, nodes, |profile| {
         (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 50, 0);
@@ -26,7 +26,7 @@ fn on_files(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile)) -
     (script, nodes.into())
 }
 
-fn write_all(script: &mut Script, lines: &[String]) {
+pub(super) fn write_all(script: &mut Script, lines: &[String]) {
     script.put(0, "awake", "1");
     let replies = script.pipeline(0, lines);
     script.claim(
@@ -75,92 +75,13 @@ pub fn compactions_outlast_power_cuts(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
+pub(super) fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
     let began_us = script.now_us();
     let (reply, took_us) = (script.ask_at_once(machine, line), script.now_us() - began_us);
     script.claim(
         reply.as_ref().is_some_and(|reply| reply.error_code().is_none()) && took_us <= 50 * MS,
         &format!("{line} gives {reply:?} after {took_us} us"),
     );
-}
-
-/// A cluster whose keys `k0` to `k19` are on the leader's disk alone, and their value. It does not compress, as tiny files stay in memory.
-fn with_cold_keys(random: &mut Rng, trace: Trace) -> (Script, usize, String) {
-    // The log must begin no segment while reads hang, since it reads each header back.
-    let (mut script, nodes) = on_files(random, trace, |profile| {
-        (profile.segment_bytes, profile.log_bytes_max) = (2 << 20, 64 << 20)
-    });
-    let value = String::from_iter((0..9000).map(|_| random.alphanumeric()));
-    for _ in 0..2 {
-        write_all(&mut script, &Vec::from_iter((0..20).map(|key| format!("SET k{key} {value}"))));
-        script.save(0);
-        script.pass(1000 * MS);
-    }
-    (script, nodes, value)
-}
-
-/// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
-pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
-    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
-    let machine = random.usize(..nodes);
-    let freeze = |script: &mut Script| {
-        script.put(0, "hot", "old");
-        script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
-    };
-    freeze(&mut script);
-    script.send_aside(machine, "MGET k0 k1 k2");
-    script.pass(10 * MS);
-    ["GET hot", "SET hot other", "GET hot"]
-        .into_iter()
-        .for_each(|line| claim_at_once(&mut script, machine, line));
-    script.pass(1000 * MS);
-
-    freeze(&mut script);
-    let replies = script.pipeline(machine, &["GET k3", "SET k3 new"].map(String::from));
-    script.claim(
-        replies == [bulk(&old), Value::Simple("OK".into())],
-        "a read sees a later write of its connection",
-    );
-
-    freeze(&mut script);
-    script.send(machine, &["GET k4", "GET hot"].map(String::from));
-    script.pass(20 * MS);
-    script.send_aside(0, "MSET k4 new hot new");
-    let replies = script.replies(2);
-    script.claim(
-        replies.len() == 2 && replies != [bulk("new"), bulk("old")],
-        "the second read sees an older state",
-    );
-    script.end();
-}
-
-/// The cache keeps no block beyond its round. Pipelines of cold reads get their answers, and the loads grow only with their length.
-pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
-    const READS: usize = 200;
-    /// A read has at most 6 probes and 28 attempts, in each of two files.
-    const BLOCKS_PER_READ_MAX: u64 = 2 * (6 + 28);
-    let ((mut script, _), value) = (on_files(&mut random, trace, |_| {}), "x".repeat(9000));
-    for keys in [0..READS / 2, READS / 2..READS] {
-        write_all(&mut script, &Vec::from_iter(keys.map(|key| format!("SET k{key} {value}"))));
-        script.save(0);
-        script.pass(1000 * MS);
-    }
-    let loaded = |script: &mut Script| {
-        script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
-    };
-    let (before, mut reads) =
-        (loaded(&mut script), Vec::from_iter((0..READS).map(|key| format!("GETRANGE k{key} 0 0"))));
-    random.shuffle(&mut reads);
-    script.send_aside(0, &reads.join("\r\n"));
-    reads.reverse();
-    let replies = script.pipeline(0, &reads);
-    script.claim(replies == vec![bulk("x"); READS], &format!("the reads give {replies:?}"));
-    let blocks = loaded(&mut script) - before;
-    script.claim(
-        (READS as u64 / 2..2 * READS as u64 * BLOCKS_PER_READ_MAX).contains(&blocks),
-        &format!("{blocks} blocks were loaded"),
-    );
-    script.end();
 }
 
 /// A flush hangs, so writers are slowed more and more. Reads are answered at once, and every write takes effect in the end.
@@ -184,80 +105,6 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     let slowed_us =
         script.world.machines[0].running().map(|node| node.metrics(0).writes_slowed_us_total.get());
     script.claim(slowed_us > Some(100 * MS), &format!("writers were slowed for {slowed_us:?} us"));
-    script.end();
-}
-
-/// A write waits for its block before it is appended. Other connections pass it, and its own does not.
-pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace) {
-    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
-    write_all(&mut script, &["SET hot 1", "APPEND k0 y", "APPEND k1 y"].map(String::from));
-    script.pass(50 * MS);
-    script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
-    script.send_aside(random.usize(..nodes), "APPEND k2 y\r\nAPPEND hot 3");
-    script.pass(60 * MS);
-    claim_at_once(&mut script, random.usize(..nodes), "GET hot");
-    claim_at_once(&mut script, 0, "APPEND hot 2");
-    let replies = script.pipeline(random.usize(..nodes), &["APPEND k2 z", "GET k2"].map(String::from));
-    script.claim(
-        replies == [Value::Integer(9002), bulk(&format!("{old}yz"))],
-        "cold writes have lost their order",
-    );
-    let hot = script.ask_at_once(0, "GET hot");
-    script.claim(hot == Some(bulk("123")), &format!("the warm writes leave {hot:?}"));
-    script.end();
-}
-
-/// A write finds a score on the disk, and by that a page. Both are loaded before it is appended, so no entry misses a block.
-pub fn writes_load_the_parts_of_large_values(mut random: Rng, trace: Trace) {
-    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
-        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
-        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 400 << 10);
-    });
-    let mut text = |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric()));
-    for key in 0..20 {
-        let members = String::from_iter((0..600).map(|score| format!(" {score} {}", text(100))));
-        write_all(&mut script, &[format!("ZADD z{key}{members} 300 middle")]);
-    }
-    script.save(0);
-    script.pass(3000 * MS);
-    script.restart(0);
-    write_all(&mut script, &Vec::from_iter((0..10).map(|key| format!("ZREM z{key} middle"))));
-    script.pass(1000 * MS);
-    runtime::probe::take_marks();
-    for key in 10..20 {
-        let reply = script.ask_at_once(0, &format!("ZREM z{key} middle"));
-        script.claim(reply == Some(Value::Integer(1)), &format!("ZREM gives {reply:?}"));
-    }
-    let marks = runtime::probe::take_marks();
-    let (ahead, late) = (marks.get("write.loads_ahead"), marks.get("apply.cold"));
-    script
-        .claim(ahead.is_some() && late.is_none(), &format!("{ahead:?} loads were ahead, and {late:?} late"));
-    script.end();
-}
-
-/// The leader changes while a follower's cold write waits and warm writes have arrived behind it. Each write takes effect once.
-pub fn warm_and_cold_writes_outlast_their_leader(mut random: Rng, trace: Trace) {
-    let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
-    let (follower, other) = (1 % nodes, 2 % nodes);
-    write_all(&mut script, &["MSET near 0 far 0", "APPEND k0 y", "APPEND k1 y"].map(String::from));
-    script.pass(50 * MS);
-    let thaw_us = script.now_us() + 400 * MS;
-    script.disk(0).freeze_reads_until(thaw_us);
-    for (machine, line) in [(follower, "APPEND k2 y"), (follower, "INCR near"), (other, "INCR far")] {
-        script.send_aside(machine, line);
-        script.pass(40 * MS);
-    }
-    let have_passed = ["GET near", "GET far"].map(|line| script.ask_at_once(0, line) == Some(bulk("1")));
-    script.claim(have_passed == [true; 2] && script.now_us() < thaw_us, "a warm write has not passed");
-    if nodes > 1 && random.bool() {
-        script.restart(0)
-    } else {
-        script.lead(other)
-    }
-    script.pass(3000 * MS);
-    for (key, value) in [("k2", &*format!("{old}y")), ("near", "1"), ("far", "1")] {
-        script.wait_holds(follower, key, Some(value));
-    }
     script.end();
 }
 

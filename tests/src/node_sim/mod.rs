@@ -16,6 +16,7 @@ mod chaos;
 mod checks;
 mod clients;
 pub mod clock_scripts;
+pub mod cold_scripts;
 pub mod compaction_scripts;
 pub mod deadline_scripts;
 mod disks;

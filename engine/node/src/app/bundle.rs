@@ -140,6 +140,8 @@ pub enum BundleAnswer<'a> {
     NeedsEntry,
     /// It has taken no effect. Its origin sends the commands one by one.
     Returned(Serial),
+    /// It is returned because some of its commands were killed. Their places in the bundle follow, as little-endian `u32`.
+    Killed(&'a [[u8; 4]]),
 }
 
 impl<'a> BundleAnswer<'a> {
@@ -149,6 +151,7 @@ impl<'a> BundleAnswer<'a> {
             BundleAnswer::Served(replies) => [&[0], replies].concat(),
             BundleAnswer::NeedsEntry => vec![1],
             BundleAnswer::Returned(reason) => vec![2, reason as u8],
+            BundleAnswer::Killed(places) => [&[3], places.as_flattened()].concat(),
         }
     }
 
@@ -157,6 +160,7 @@ impl<'a> BundleAnswer<'a> {
         match answer {
             [0, replies @ ..] => Some(BundleAnswer::Served(replies)),
             [1] => Some(BundleAnswer::NeedsEntry),
+            [3, places @ ..] => Some(BundleAnswer::Killed(places.as_chunks().0)),
             [2, code] => Some(BundleAnswer::Returned(
                 *Serial::ALL.get(usize::from(*code)).unwrap_or(&Serial::Commands),
             )),

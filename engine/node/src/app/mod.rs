@@ -359,15 +359,10 @@ pub enum Ahead<'a, 'r> {
     Caches(&'a mut dyn Iterator<Item = &'r [u8]>),
     /// Read what this entry will read, so that missing blocks are requested.
     Blocks(EntryId, Level, &'r [u8]),
-    /// The same for a client's write. It has not been screened, so it must stay within the node's limits.
-    Write {
-        /// The cluster's feature level.
-        level: Level,
-        /// Its bytes.
-        write: &'r [u8],
-        /// The look ends soon after this much [work](runtime::pulse::work).
-        units_max: u64,
-    },
+    /// The same for a client's write. It is neither stamped nor screened, so it must stay within the node's limits.
+    Write(EntryId, Level, &'r [u8]),
+    /// The same for a query that may never be asked.
+    Read(&'r [u8]),
     /// Find out how cold the keys are that this leader would evict next.
     Victims,
 }

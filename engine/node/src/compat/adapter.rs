@@ -28,7 +28,7 @@ impl<S: StateMachine + ?Sized> App for Adapter<S> {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.0.prefetch(requests),
-            Ahead::Victims | Ahead::Write { .. } => {}
+            Ahead::Victims | Ahead::Write(..) | Ahead::Read(_) => {}
             Ahead::Blocks(entry, level, command) => self.0.look_ahead_at(entry, level, command),
         }
     }

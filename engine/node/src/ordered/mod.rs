@@ -202,6 +202,12 @@ impl<M: Machine> App for Ordered<M> {
         let store = &self.store.0;
         match ahead {
             Ahead::Blocks(id, _, command) if !store.is_resident() => drop(self.run(id, command)),
+            Ahead::Write(id, _, write) if self.runner.check(write, self.versions()).is_ok() => {
+                let mut command = write.to_vec();
+                self.stamp(&mut command, self.runner.unix_ms());
+                drop(self.run(id, &command));
+            }
+            Ahead::Read(query) => _ = self.runner.query(self.keys(), query, self.versions(), &mut Vec::new()),
             Ahead::Caches(requests) if M::IS_DATED && store.memtable_bytes() >= CACHED_BYTES => {
                 let prefix = M::WATCHED.unwrap_or_default();
                 let mut stored = SmallVec::<[u8; 64]>::from_slice(prefix);

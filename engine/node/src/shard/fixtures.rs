@@ -186,8 +186,12 @@ impl Parts {
 
     /// Dispatches a request to group 1, which has two seconds.
     pub(super) fn request(&mut self, kind: Kind, call: u64) {
+        self.request_of(kind, ReplyTo::Handle { call });
+    }
+
+    pub(super) fn request_of(&mut self, kind: Kind, reply_to: ReplyTo) {
         let Parts { turn, log, peers, groups, .. } = self;
-        let (reply_to, deadline) = (ReplyTo::Handle { call }, turn.now + Duration::from_secs(2));
+        let deadline = turn.now + Duration::from_secs(2);
         let head = RequestHead::new(GroupId(1), kind, reply_to, deadline);
         Intake { turn, log, peers, groups }.dispatch(&[(&head, b"+")]);
     }

@@ -313,6 +313,6 @@ impl Host<'_> {
 
     /// Ends the scripts that run on this shard, and counts them.
     pub fn kill_scripts(&mut self) -> u64 {
-        self.groups.kill_scripts()
+        self.groups.kill_scripts() + self.turn.kill_scripts()
     }
 }

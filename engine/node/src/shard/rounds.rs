@@ -21,18 +21,18 @@ impl<D: Disk> Shard<D> {
         if self.turn.shares.is_empty() && !self.groups.has_rounds() {
             return;
         }
-        for (id, mut task, took) in std::mem::take(&mut self.turn.shares) {
-            let (began, share) = (self.turn.read_clock(), task.resume());
-            let took = took + self.turn.read_clock().saturating_sub(began);
+        for mut running in std::mem::take(&mut self.turn.shares) {
+            let (began, share) = (self.turn.read_clock(), running.task.resume());
+            running.took += self.turn.read_clock().saturating_sub(began);
             let Some(share) = share else {
-                self.turn.shares.push((id, task, took));
+                self.turn.shares.push(running);
                 continue;
             };
             let (done, left) = share.as_ref().map(|share| share.outcome()).unwrap_or_default();
             self.turn.metrics().round_commands_total.add(done as u64);
             left.into_iter()
                 .for_each(|reason| self.turn.directory.shard(self.turn.shard).serial.add(reason, 1));
-            self.return_share(RanShare { id, share, took });
+            self.return_share(RanShare { id: running.id, share, took: running.took });
         }
         self.turn.has_more |= self.turn.mesh.flush();
         self.turn.pulse.begin_turn();

@@ -27,8 +27,14 @@ use crate::metrics::ShardMetrics;
 /// Reads the boot clock.
 pub(crate) type Clock = Rc<dyn Fn() -> Time>;
 
-/// A share of a round with its task, and the time for which that has run.
-type RunningShare = (ShareId, Task<Result<Box<dyn Share>, String>>, Duration);
+/// A share of a round on its worker.
+pub(super) struct RunningShare {
+    pub(super) id: ShareId,
+    pub(super) task: Task<Result<Box<dyn Share>, String>>,
+    /// The time for which the task has run.
+    pub(super) took: Duration,
+    decides: bool,
+}
 
 /// The inputs and outputs that belong to no single part. It is reused from turn to turn.
 pub(crate) struct Turn {
@@ -108,15 +114,18 @@ impl Turn {
     /// Has a shard run a share.
     pub(super) fn send_share(&mut self, worker: u16, id: ShareId, mut share: Box<dyn Share>) {
         if worker == self.shard {
-            let cache = Rc::clone(&self.worker_cache);
-            self.shares.push((
-                id,
-                self.pulse.task(move || snapshot::caught(|| share.run(&cache)).map(|()| share)),
-                Duration::ZERO,
-            ));
+            let (cache, decides) = (Rc::clone(&self.worker_cache), share.decides());
+            let task = self.pulse.task(move || snapshot::caught(|| share.run(&cache)).map(|()| share));
+            self.shares.push(RunningShare { id, task, took: Duration::ZERO, decides });
         } else {
             self.mesh.send(worker, ShardMessage::Share(id, share));
         }
+    }
+
+    /// Ends the scripts of the shares that have paused, and counts them.
+    pub(super) fn kill_scripts(&mut self) -> u64 {
+        let paused = self.shares.iter_mut().filter(|share| share.decides && !share.took.is_zero());
+        paused.map(|share| share.task.kill()).map(|()| 1).sum()
     }
 
     #[inline]

@@ -36,6 +36,9 @@ use node::base::level::{BUNDLES, ESTIMATES, Level};
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
 const CACHED_KEYS: usize = 2048;
 
+/// A probe ends soon after this much work: about 20 ms. A longer command holds up its group by its own work.
+const PROBE_UNITS_MAX: u64 = 400_000;
+
 /// The limits for a large string that is read outside of a task.
 const BRIEF: Limits = Limits::of_entry(1 << 20);
 
@@ -149,14 +152,8 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
-            Ahead::Write { level, write, units_max } => {
-                if let Ok(write) = &Command::decode(write)
-                    && self.look_at_written(write, level)
-                {
-                    self.limits.set(self.tuning.limits);
-                    redis::rehearse_within(self, write, units_max);
-                }
-            }
+            Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
+            Ahead::Read(query) => self.probe(query, |query| self.look_at_read(query)),
             Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {
                 Command::decode(command).iter().for_each(|command| self.look_at(command, level))
@@ -485,6 +482,8 @@ impl Kv {
             *self.group.decider.borrow_mut() = decider;
             return decided;
         }
+        let (counted, mut last) = (self.store.may_miss().then(|| decider.take_calls()), first);
+        let commands = commands.inspect(|command| last = Some(command));
         let decided = match first.and_then(staged_id) {
             Some(id) => self.decide_staged(&mut decider, unix_ms, id),
             // An earlier command of its round could close a request's stage.
@@ -496,6 +495,14 @@ impl Kv {
                 ),
             ),
         };
+        if let Some(counted) = counted {
+            // Decisions that have missed a block are made and counted again.
+            if self.store.drops_result() {
+                decider.take_calls();
+                decider.keep_kill(last.unwrap_or_default());
+            }
+            decider.put_back_calls(counted);
+        }
         *self.group.decider.borrow_mut() = decider;
         let to_command = |redis::Decided { reply, entry, published }| match entry {
             Some(command) if self.has_neighbours() => {
@@ -505,6 +512,29 @@ impl Kv {
             None => Decided::Read { query: Command::Answer { reply: &reply }.to_vec(), published },
         };
         decided.into_iter().map(to_command).collect()
+    }
+
+    /// Reads what a request will read. `look_at_keys` returns whether its keys may have parts.
+    fn probe(&self, request: &[u8], look_at_keys: impl FnOnce(&Command<'_>) -> bool) {
+        if let Ok(command) = &Command::decode(request)
+            && look_at_keys(command)
+        {
+            self.limits.set(self.tuning.limits);
+            redis::rehearse_within(self, command, PROBE_UNITS_MAX);
+        }
+    }
+
+    /// Reads a key, and returns whether it may have parts.
+    fn look_at_key(&self, db: u8, key: &[u8]) -> bool {
+        self.stored(self.databases.position(db, key), key)
+            .is_some_and(|value| value.kind != redis::Type::String)
+    }
+
+    /// The same for the keys of a query.
+    fn look_at_read(&self, query: &Command<'_>) -> bool {
+        let mut may_have_parts = false;
+        query.for_each_key(|db, key| may_have_parts |= self.look_at_key(db, key));
+        may_have_parts
     }
 
     /// Reads what applying a command will read.
@@ -539,13 +569,11 @@ impl Kv {
             level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
         let mut may_have_parts = false;
         command.for_each_written(|db, key, is_read| {
-            let position = self.databases.position(db, key);
             if is_read || reads_all {
-                may_have_parts |=
-                    self.stored(position, key).is_some_and(|value| value.kind != redis::Type::String);
+                may_have_parts |= self.look_at_key(db, key);
             } else {
                 runtime::pulse::work(super::keys::STEP_UNITS);
-                self.owned(&map_key(position, key));
+                self.owned(&map_key(self.databases.position(db, key), key));
             }
         });
         may_have_parts

@@ -26,6 +26,8 @@ pub(super) struct Draft {
     effects: Vec<Effect>,
     /// Why the next bundle is returned. Without a reason it waits for another round.
     objection: Option<Serial>,
+    /// The script that SCRIPT KILL has ended: the number of its bundle, and its place there.
+    killed: Option<(usize, u32)>,
 }
 
 /// The part of a draft for one bundle.
@@ -39,8 +41,9 @@ struct Effect {
 }
 
 impl Draft {
-    pub(super) fn returned(reason: Serial) -> Draft {
-        Draft { effects: Vec::new(), objection: Some(reason) }
+    /// Drops its effects, so that all bundles are returned.
+    pub(super) fn returned(self, reason: Serial) -> Draft {
+        Draft { effects: Vec::new(), objection: Some(reason), ..self }
     }
 }
 
@@ -61,10 +64,16 @@ impl Kv {
                 self.prefetch_for(&mut some.iter().map(|(_, piece)| *piece));
                 some.iter().try_for_each(|piece| {
                     self.decide_piece(&mut decider, (unix_ms, partitions), *piece, &mut effect)
+                        .map_err(|reason| (reason, piece.1))
                 })
             });
-            if decided.is_err() {
-                return Draft { objection: decided.err(), ..draft };
+            if let Err((reason, unfit)) = decided {
+                if decider.was_killed() {
+                    let mut all = (0..).zip(pieces(*bundle, &(0..PARTITIONS)));
+                    let found = all.find(|(_, (_, piece))| std::ptr::eq(*piece, unfit));
+                    draft.killed = found.map(|(place, _)| (draft.effects.len(), place));
+                }
+                return Draft { objection: Some(reason), ..draft };
             }
             draft.effects.push(Effect { traces: decider.end_bundle(), ..effect });
         }
@@ -119,12 +128,12 @@ impl Kv {
     ) -> Vec<Decided> {
         let mut drafts = std::mem::take(&mut self.group.round.borrow_mut().drafts);
         if self.slots() != (0..redis::SLOT_COUNT) {
-            drafts = vec![Draft::returned(Serial::Locks)];
+            drafts = vec![Draft::default().returned(Serial::Locks)];
         } else if drafts.is_empty() {
-            let draft = self
-                .store
-                .if_resident(|| self.draft(decider, (unix_ms, are_forwarded), bundles, &(0..PARTITIONS)));
-            drafts.push(draft.unwrap_or_else(|| Draft::returned(Serial::ColdData)));
+            let mut draft = Draft::default();
+            let make = || draft = self.draft(decider, (unix_ms, are_forwarded), bundles, &(0..PARTITIONS));
+            let is_resident = self.store.if_resident(make).is_some();
+            drafts.push(if is_resident { draft } else { draft.returned(Serial::ColdData) });
         }
         let shortest = drafts.iter().min_by_key(|draft| (draft.effects.len(), draft.objection.is_none()));
         let (count, mut objection) =
@@ -141,8 +150,15 @@ impl Kv {
             decided.push(joined);
             effects.into_iter().for_each(|effect| decider.adopt(self, effect.traces));
         }
-        if let Some(reason) = objection {
-            decided.resize(bundles.len(), unlogged(&BundleAnswer::Returned(reason).to_vec()));
+        let killed = Vec::from_iter(drafts.iter().filter_map(|draft| draft.killed));
+        if let Some(reason) = objection.or(killed.first().map(|_| Serial::Commands)) {
+            decided.extend((decided.len()..bundles.len()).map(|number| {
+                let own = killed.iter().filter(|(bundle, _)| *bundle == number);
+                match &Vec::from_iter(own.map(|(_, place)| place.to_le_bytes()))[..] {
+                    [] => unlogged(&BundleAnswer::Returned(reason).to_vec()),
+                    places => unlogged(&BundleAnswer::Killed(places).to_vec()),
+                }
+            }));
         }
         decided
     }

@@ -173,6 +173,10 @@ impl Share for KvShare {
             (kv.statistics, kv.notices, kv.discarded.unwrap_or_default());
     }
 
+    fn decides(&self) -> bool {
+        matches!(self.bundles[0].handling, Handling::Decide { .. })
+    }
+
     fn outcome(&self) -> (usize, Vec<Serial>) {
         (
             self.output.pieces - self.output.left.len(),
@@ -195,9 +199,10 @@ impl KvShare {
             cache.set(Some(decider));
             draft
         };
-        match lookups.probe(1, || snapshot::caught(decide).ok()) {
-            Ok(draft) => draft.unwrap_or_else(|| Draft::returned(Serial::Commands)),
-            Err(NotYet) => Draft::returned(Serial::ColdData),
+        let mut draft = Draft::default().returned(Serial::Commands);
+        match lookups.probe(1, || snapshot::caught(decide).map(|made| draft = made).ok()) {
+            Ok(_) => draft,
+            Err(NotYet) => draft.returned(Serial::ColdData),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Scripts for programs that embed their nodes. Each machine runs a program of its own, which calls the library's real handles.
 
+pub mod cold_keys;
 pub mod locks;
 pub mod map_transactions;
 pub mod updates;

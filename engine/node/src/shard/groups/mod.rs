@@ -556,7 +556,7 @@ impl Groups {
     pub(super) fn fail_all(&mut self, turn: &mut Turn) {
         for group in self.hosted.ids() {
             let (mut replica, router) = self.parts(group);
-            replica.iter_mut().for_each(|replica| replica.unpark(router));
+            replica.iter_mut().for_each(|replica| replica.hold_waiting(router));
             router.expire(Time::NEVER, &mut turn.answers, |head| {
                 Retry::without_bytes(head.reply_to, Outcome::Stopping)
             });

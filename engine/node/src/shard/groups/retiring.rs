@@ -37,7 +37,7 @@ impl Groups {
         runtime::mark!("table.retired");
         tracing::info!(%group, "is retired");
         let (replica, router) = self.parts(group);
-        replica.into_iter().for_each(|replica| replica.unpark(router));
+        replica.into_iter().for_each(|replica| replica.hold_waiting(router));
         router.close(&mut turn.answers);
         self.number_of(group).into_iter().for_each(|number| self.retire(turn, number));
         self.set_share(turn, group, Dataset::default());

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use super::intake::leading::UNAPPLIED_MAX;
+use super::replica::reading::SERVED_BYTES_MAX;
 use crate::request::Kind::{Read, Write};
 use crate::request::Outcome::{Done, Refused, Unknown};
+use crate::request::{Class, Purpose, ReplyTo, Ticket};
 use crate::shard::fixtures::Parts;
 
 const MOMENT: Duration = Duration::from_millis(50);
@@ -67,4 +69,22 @@ fn at_its_deadline_an_appended_write_is_unknown_and_a_held_one_is_refused() {
         parts.groups.expire_unstarted(&mut parts.turn);
     }
     assert_eq!((appended.answers(), held.answers()), (vec![(1, Unknown, None)], vec![(1, Refused, None)]));
+}
+
+#[test]
+fn portions_of_independent_reads_starve_no_ordered_read() {
+    let ticket = Ticket::new(runtime::SocketId::NONE, 0, Purpose::Query);
+    let independent = ReplyTo::Client(Ticket { class: Class::IndependentRead, ..ticket });
+    let count = 4 * SERVED_BYTES_MAX / size_of::<u64>();
+    let first_turn = |mut parts: Parts| {
+        (0..count).for_each(|_| parts.request_of(Read, independent));
+        parts.pass(Duration::from_millis(10));
+        let mut answered = Vec::new();
+        parts.turn.answers.drain(|to, _, _| answered.push(to));
+        answered
+    };
+    assert!((1..count).contains(&first_turn(Parts::leading()).len()), "they take several portions");
+    let mut parts = Parts::leading();
+    parts.request(Read, 1);
+    assert!(first_turn(parts).contains(&ReplyTo::Handle { call: 1 }));
 }

@@ -14,7 +14,7 @@ use crate::exec::pieces::{script_call, sole_key};
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::work::execute;
 
-/// The time for the scripts of one bundle on one shard. Longer ones run alone, where SCRIPT KILL reaches them.
+/// The time for the scripts of one bundle on one shard. Longer ones run alone, under the limit that the user has set.
 const BUNDLE_TIME_MS: u64 = 100;
 /// The most bytes that one script may write, or get in reply to its writes.
 const WRITTEN_BYTES_MAX: usize = 16 << 10;
@@ -126,6 +126,11 @@ impl<'k> PieceDecider<'_, 'k> {
             log(piece);
         }
         is_fit.then_some(())
+    }
+
+    /// Whether SCRIPT KILL has ended the last piece, which is unfit then.
+    pub fn was_killed(&self) -> bool {
+        self.decider.was_killed()
     }
 
     /// Ends one bundle, and begins the next.

@@ -28,6 +28,9 @@ pub fn time_ms(setting_ms: u64) -> u64 {
     if setting_ms == 0 { 0 } else { setting_ms.max(500) }
 }
 
+/// The error of a script that SCRIPT KILL has ended.
+pub const KILLED: &str = "ERR Script killed by user with SCRIPT KILL; nothing was changed";
+
 /// Why scripts were stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stopped {
@@ -48,7 +51,7 @@ impl Stopped {
                 limit.as_millis()
             ),
             Stopped::LoadTimeout => "ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned(),
-            Stopped::Killed => "ERR Script killed by user with SCRIPT KILL; nothing was changed".to_owned(),
+            Stopped::Killed => KILLED.to_owned(),
             Stopped::Memory(bytes) => format!(
                 "ERR {what} was stopped: not enough memory, of which Lua has {} MiB; nothing was changed",
                 bytes >> 20
@@ -96,6 +99,10 @@ impl Budget {
     /// Why the request's scripts were stopped, if they were.
     pub(crate) fn stopped(&self) -> Option<Stopped> {
         self.stopped.get()
+    }
+
+    pub(crate) fn kill(&self) {
+        self.stopped.set(Some(Stopped::Killed));
     }
 
     /// Stops the request's scripts for lack of memory, unless they are stopped already.

@@ -235,6 +235,7 @@ impl Clients {
         let fail = |own: &mut Clients, outcome| {
             packed.tickets().for_each(|to| own.on_answer(to, outcome, Cow::Borrowed(&[])))
         };
+        let mut killed = Vec::new();
         let reason = match (outcome, BundleAnswer::decode(answer)) {
             (Outcome::Done, Some(BundleAnswer::Served(replies))) => {
                 let Some(repeated) =
@@ -246,6 +247,10 @@ impl Clients {
             }
             (Outcome::Done, Some(BundleAnswer::NeedsEntry)) => return self.bundling.send(packed, true),
             (Outcome::Done, Some(BundleAnswer::Returned(reason))) => reason,
+            (Outcome::Done, Some(BundleAnswer::Killed(places))) => {
+                killed.extend(places.iter().filter_map(|place| packed.script_at(u32::from_le_bytes(*place))));
+                Serial::Commands
+            }
             (Outcome::Done, None) => return fail(self, Outcome::Unknown),
             // A link may have had no room for the answer.
             (Outcome::Unknown, _) if packed.only_reads() => Serial::LargeValues,
@@ -264,7 +269,12 @@ impl Clients {
         } else {
             self.bundling.policy.note_return(now, reason);
         }
-        self.bundling.ready.extend(packed.singles());
+        for (to, single) in packed.tickets().zip(packed.singles()) {
+            match killed.contains(&to) && !runtime::mutant!("round.killed_runs_again") {
+                true => self.on_answer(to, outcome, format!("-{}\r\n", redis::KILLED).into_bytes().into()),
+                false => self.bundling.ready.push(single),
+            }
+        }
     }
 
     /// Decides whether the next requests may be bundled, and counts those that could not.

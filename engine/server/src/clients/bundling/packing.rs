@@ -174,6 +174,16 @@ impl Packed {
         )
     }
 
+    /// The script at a place in the bundle's order of pieces.
+    pub(super) fn script_at(&self, place: u32) -> Option<Ticket> {
+        let Contents { members, partitions, .. } = &self.contents;
+        let owners = members.iter().flat_map(|member| std::iter::repeat_n(member, member.pieces));
+        let mut pieces = Vec::from_iter(partitions.iter().zip(owners));
+        pieces.sort_by_key(|(partition, _)| **partition);
+        let (_, member) = pieces.get(place as usize)?;
+        (member.kind == Kind::Decide).then_some(member.ticket)
+    }
+
     pub(super) fn connections(&self) -> u16 {
         self.contents
             .members

@@ -73,7 +73,7 @@ impl<D: Disk> Applier<'_, D> {
             .get_mut(replica.group())
             .into_iter()
             .for_each(|group| group.router.note_work(now, self.turn));
-        if bytes.is_some() && (replica.needs_blocks() || replica.holds_cold_writes()) {
+        if bytes.is_some() && replica.needs_blocks() {
             self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
         bytes

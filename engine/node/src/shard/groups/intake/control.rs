@@ -29,11 +29,11 @@ impl<D: Disk> Intake<'_, D> {
                 return replica.add_replicas_waiter(ReplicasWaiter { to, index, wanted, until });
             }
             (Some(Control::Inquiry(inquiry)), ReplyTo::Peer { node, .. }) => {
-                replica.parked().fence(to);
+                replica.as_leader().fence(to);
                 Some(replica.outcomes(node, inquiry).encode())
             }
             (Some(Control::Fence), _) => {
-                replica.parked().fence(to);
+                replica.as_leader().fence(to);
                 Some(fence_answer(replica.raft().last()))
             }
             // Until it has applied an entry of its own term, its state may lack acknowledged writes.

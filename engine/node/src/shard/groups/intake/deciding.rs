@@ -57,11 +57,14 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.note_busy(number);
             return 0;
         };
-        let Ok(decided) = decided else {
-            replica.await_blocks();
-            self.groups.outputs.push_back(Output::NeedsBlocks(number));
-            self.groups.lacked_room = true;
-            return 0;
+        let decided = match decided {
+            Ok(decided) => decided,
+            Err(missed) => {
+                replica.note_cold_decision(some, &missed);
+                self.groups.outputs.push_back(Output::NeedsBlocks(number));
+                self.groups.lacked_room = true;
+                return 0;
+            }
         };
         if decided.as_ref().is_some_and(Vec::is_empty) && replica.note_obstacle() {
             return 0;

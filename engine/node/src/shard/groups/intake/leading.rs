@@ -4,12 +4,8 @@ use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
-use crate::app::bundle::BundleAnswer;
-use crate::base::serial::Serial;
 use crate::request::{Kind, Offer, Outcome, encoded};
-use crate::shard::groups::Output;
 use crate::shard::groups::leader::Leader;
-use crate::shard::groups::replica::forking::is_bundle;
 use crate::shard::groups::replica::leading::Led;
 use crate::shard::groups::router::Cause;
 
@@ -42,7 +38,7 @@ impl<D: Disk> Intake<'_, D> {
             self.groups[number].await_log();
             return 0;
         }
-        match self.groups[number].expects_cold_writes() {
+        match self.groups[number].expects_misses(self.turn.answers.lookups()) {
             false => self.lead_loaded(number, requests),
             true => self.lead_cold(number, requests),
         }
@@ -64,7 +60,7 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Leads requests that wait for no block.
     #[inline]
-    fn lead_loaded(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+    pub(super) fn lead_loaded(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         match self.groups[number].has_locks() {
             true => self.lead_past_locks(number, requests),
             false => self.lead_free(number, requests),
@@ -93,49 +89,6 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.with_router(number).1.set_cause(Cause::Slowed);
 
             self.turn.wake_by(ready_at);
-        }
-        led
-    }
-
-    /// Leads requests while writes miss blocks. Logged bundles are returned, since a miss would hold up all their commands.
-    #[cold]
-    fn lead_cold(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let (has_bundles, mut taken) = (self.groups[number].machine().has_bundles(), 0);
-        let is_returned =
-            |request: &Offer<'_>| has_bundles && request.0.kind == Kind::Write && is_bundle(*request);
-        for alike in requests.chunk_by(|one, next| !is_returned(one) && !is_returned(next)) {
-            if is_returned(&alike[0]) {
-                self.turn.answers.push_bytes(
-                    alike[0].0.reply_to,
-                    Outcome::Done,
-                    BundleAnswer::Returned(Serial::ColdData).to_vec().into(),
-                );
-                taken += 1;
-                continue;
-            }
-            let led = self.lead_probed(number, alike);
-            taken += led;
-            if led < alike.len() || self.groups[number].is_busy() {
-                break;
-            }
-        }
-        taken
-    }
-
-    /// Leads the requests before the first write that must wait for its blocks.
-    fn lead_probed(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let replica = &mut self.groups.replicas[number];
-        let was_holding = replica.holds_cold_writes();
-        let count = replica.count_loaded(requests, self.turn.directory.level(), self.turn.answers.lookups());
-        if replica.holds_cold_writes() && !was_holding {
-            self.groups.outputs.push_back(Output::NeedsBlocks(number));
-        }
-        self.groups.note_busy(number);
-        let led = if count > 0 { self.lead_loaded(number, &requests[..count]) } else { 0 };
-        self.groups[number].note_loaded_led(&requests[..led]);
-        if led == count && count < requests.len() {
-            self.no_room(number);
-            self.turn.has_more |= !was_holding;
         }
         led
     }

@@ -165,7 +165,7 @@ impl<D: Disk> Intake<'_, D> {
         true
     }
 
-    fn park(&mut self, number: usize, (head, body): Offer<'_>, age_ms: u64, is_stuck: bool) {
+    pub(super) fn park(&mut self, number: usize, (head, body): Offer<'_>, age_ms: u64, is_stuck: bool) {
         let (replica, to) = (&mut self.groups[number], head.reply_to);
         let is_turned_away = replica.as_leader().is_turned_away(to);
         // A transaction hears so at once, since it may carry requests for other keys.

@@ -2,13 +2,14 @@
 //!
 //! | the leader is | the request |
 //! |---|---|
-//! | this replica | passes the locks, is screened or decided if it must be, and led (`leading.rs`) |
+//! | this replica | waits for its blocks, passes the locks, is screened or decided if it must be, and led (`leading.rs`) |
 //! | on another node | is forwarded, and waits in that link's outbox |
 //! | unknown, busy, or has no room | is held by the group's router |
 //!
 //! A request for a group of another shard crosses the mesh first.
 
 pub(super) mod buckets;
+mod cold;
 mod control;
 mod deciding;
 pub(super) mod leading;
@@ -228,9 +229,7 @@ impl<D: Disk> Intake<'_, D> {
             None => _ = router.settle(EntryId::ZERO, &mut self.turn.answers),
         }
         loop {
-            if let Some(replica) = replica.as_mut().filter(|replica| replica.has_woken()) {
-                replica.unpark(router);
-            }
+            replica.iter_mut().for_each(|replica| replica.hold_woken(router));
             if !router.has_waiting() {
                 return;
             }
@@ -278,14 +277,13 @@ impl<D: Disk> Intake<'_, D> {
     }
 }
 
-/// Moves independent reads or warm writes to the front of the held requests, and returns whether any have moved.
-fn overtake(replica: &mut Replica, router: &mut Router, turn: &Turn, peers: &Peers) -> bool {
+/// Moves independent reads to the front of the held requests, and returns whether any have moved.
+fn overtake(replica: &Replica, router: &mut Router, turn: &Turn, peers: &Peers) -> bool {
     if replica.is_passable() {
         let unix_ms = replica.unix_ms(peers, turn.now);
         return router.put_reads_first(|read| replica.lets_pass(read.offer(), unix_ms));
     }
-    (router.cause() == Cause::Slowed || replica.holds_cold_writes()) && router.put_reads_first(|_| true)
-        || replica.leads() && replica.put_warm_first(router, turn.directory.level(), turn.answers.lookups())
+    router.cause() == Cause::Slowed && router.put_reads_first(|_| true)
 }
 
 /// Where the requests of a group go.

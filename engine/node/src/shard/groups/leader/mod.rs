@@ -1,5 +1,6 @@
 //! The state that a replica has only while it leads. It is dropped as a whole when the replica steps down.
 
+mod cold;
 mod parked;
 
 use std::time::Duration;
@@ -8,6 +9,7 @@ use raft::{NodeId, Term, Time};
 
 use crate::app::Obstacle;
 use crate::request::ReplyTo;
+pub(crate) use cold::{ColdLanes, Warmth};
 pub(crate) use parked::Parked;
 
 /// The state of one leadership.
@@ -19,6 +21,7 @@ pub(crate) struct Leader {
     /// What the last decision has met.
     obstacle: Option<Obstacle>,
     parked: Parked,
+    cold: ColdLanes,
     /// The origins that must retry a request for which there was no room.
     turned_away: Vec<NodeId>,
     /// The incarnation of each follower's disk when this leader first met it.
@@ -82,6 +85,23 @@ impl Leader {
 
     pub(crate) fn parked_mut(&mut self) -> &mut Parked {
         &mut self.parked
+    }
+
+    pub(crate) fn cold(&self) -> &ColdLanes {
+        &self.cold
+    }
+
+    pub(crate) fn cold_mut(&mut self) -> &mut ColdLanes {
+        &mut self.cold
+    }
+
+    /// Drops the waiting requests of a node that has lost its link, and asks for a fence. That node sends them again.
+    pub(crate) fn fence(&mut self, asker: ReplyTo) {
+        // A backup asks for the end of the log too, while other requests of its node are awaited.
+        if let Some((node, _)) = asker.origin().filter(|_| asker.routing().awaited == 0) {
+            self.parked.drop_node(node);
+            self.cold.drop_node(node);
+        }
     }
 
     pub(crate) fn disks(&mut self) -> &mut Vec<(NodeId, u64)> {

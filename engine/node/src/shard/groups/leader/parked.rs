@@ -86,13 +86,11 @@ impl Parked {
         std::mem::take(&mut self.requests).into_iter().map(|(_, request)| request).collect()
     }
 
-    /// Drops the requests of a node that has lost its link, and asks for a fence. That node sends them again.
-    pub(crate) fn fence(&mut self, asker: ReplyTo) {
-        // A backup asks for the end of the log too, while other requests of its node are awaited.
-        let node = asker.origin().filter(|_| asker.routing().awaited == 0).map(|(node, _)| node);
-        if node.is_some() && !runtime::mutant!("locks.parked_outlives_fence") {
-            self.requests.retain(|(_, request)| source_of(request.head.reply_to).0 != node);
-            self.ages.retain(|(other, _), _| *other != node);
+    /// Drops the requests of a node that will send them again.
+    pub(super) fn drop_node(&mut self, node: NodeId) {
+        if !runtime::mutant!("locks.parked_outlives_fence") {
+            self.requests.retain(|(_, request)| source_of(request.head.reply_to).0 != Some(node));
+            self.ages.retain(|(other, _), _| *other != Some(node));
         }
     }
 

@@ -295,7 +295,11 @@ impl Replica {
             Ended::Decided(decision) => self.decisions.ready = Some(Box::new(decision)),
             Ended::Joined(joined) => self.end_join(joined, answers),
             Ended::Probed => {}
-            Ended::FoundWarm => self.cold_writes.end_loading(self.raft.last()),
+            Ended::Found(found) => {
+                if let Some(leader) = &mut self.leader {
+                    leader.cold_mut().note_probes(found);
+                }
+            }
         }
     }
 

@@ -49,8 +49,9 @@ impl Replica {
             && (ready.term, ready.last) == (term, last)
         {
             let same = ready.commands.iter().zip(&commands).take_while(|(old, new)| old == new).count();
-            if let Ok(Some(decided)) = &mut ready.decided {
-                decided.truncate(same);
+            match &mut ready.decided {
+                Ok(decided) => decided.iter_mut().for_each(|decided| decided.truncate(same)),
+                Err(missed) => missed.retain(|place| *place < same),
             }
             if same > 0 {
                 runtime::mark!("task.decided");
@@ -63,8 +64,7 @@ impl Replica {
         }
         let mut undecided =
             Undecided { last: EntryId::new(term, last), unix_ms, commands, are_forwarded, may_span };
-        self.decisions.are_of_bundles = is_bundle_of_scripts(requests[0]) && self.machine.has_bundles();
-        if self.decisions.are_of_bundles {
+        if is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
             undecided = self.begin_deciding_round(turn, number, undecided)?;
         }
         self.start_deciding(turn, undecided)
@@ -79,13 +79,16 @@ impl Replica {
         let began = turn.read_clock();
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
+            // The count of misses before each command, and behind the last.
+            let (mut misses, may_miss) = (Vec::new(), lookups.may_miss());
             let decide = || {
                 worker.machine.inspect(|machine| {
                     let mut some =
                         (commands.chunks(PREFETCHED_MAX).map(|next| next.iter().map(Vec::as_slice)))
                             .inspect(|next| machine.look_ahead(Ahead::Caches(&mut next.clone())))
                             .flatten()
-                            .take_while(|_| pulse::counted() < until);
+                            .take_while(|_| pulse::counted() < until)
+                            .inspect(|_| misses.extend(may_miss.then(|| lookups.misses())));
                     machine.decide(
                         unix_ms,
                         Matter::Commands {
@@ -99,7 +102,10 @@ impl Replica {
                     )
                 })
             };
-            let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide);
+            let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide).map_err(|_| {
+                misses.push(lookups.misses());
+                (0..misses.len() - 1).filter(|place| misses[*place] < misses[place + 1]).collect()
+            });
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })
         });
         turn.health().does(Doing::Turn);
@@ -124,7 +130,6 @@ impl Replica {
             (Vec::with_capacity(requests.len()), Vec::with_capacity(count), Vec::new());
         let (mut index, mut only_read) = (self.raft.last(), Vec::new());
         metadata::prune(&mut self.decisions.unlogged, requests);
-        let unlogged_before = self.decisions.unlogged.len();
         for (at, (head, body)) in requests.iter().enumerate() {
             if head.kind == Kind::Read {
                 only_read.extend((!head.reply_to.is_independent()).then_some(None));
@@ -157,8 +162,9 @@ impl Replica {
             };
             commands.push((RequestHead { kind, ..**head }, command));
         }
+        metadata::sort(&mut self.decisions.unlogged);
         if self.lead(now, Some(unix_ms), log, Writes::Logged, &offers(&commands)) != Led::All {
-            self.decisions.unlogged.truncate(unlogged_before);
+            metadata::withdraw(&mut self.decisions.unlogged, requests);
             return None;
         }
         self.reads.note_commands(only_read);

@@ -29,7 +29,7 @@ impl Answer {
 #[derive(Default)]
 pub(crate) struct Decisions {
     pub(crate) answers: VecDeque<Answer>,
-    /// The answers to identified requests that no entry has yet, oldest first.
+    /// The answers to identified requests that no entry has yet, by their numbers.
     pub(crate) unlogged: Vec<Unlogged>,
     /// Messages that are ready to be published.
     pub(crate) published: Vec<Vec<u8>>,
@@ -37,8 +37,6 @@ pub(crate) struct Decisions {
     pub(crate) proposed: u64,
     /// The held requests that are left of those from which bundles of scripts were gathered.
     pub(crate) gathered: usize,
-    /// The last decision was on bundles. Their scripts would run again after a kill.
-    pub(crate) are_of_bundles: bool,
     /// A request waits until the whole log is applied.
     pub(crate) is_awaited: bool,
     /// The result of a task that has ended in this turn. Its requests are held, and take it when they are offered.

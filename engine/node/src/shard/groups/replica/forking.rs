@@ -43,7 +43,7 @@ impl Replica {
     /// How many of the first requests a leader can take in its round: bundles that need no look at the state.
     pub(crate) fn count_bundles(&self, requests: &[Offer<'_>]) -> usize {
         let appends = self.round.as_ref().is_some_and(|round| round.appends_in == Some(self.raft.term()))
-            && !self.expects_cold_writes();
+            && !self.has_lately_missed();
         requests
             .iter()
             .take_while(|request| {
@@ -109,7 +109,10 @@ impl Replica {
     pub(crate) fn gather_scripts(&mut self, router: &mut Router, now: Time) {
         let decides_next =
             self.leads() && !self.is_busy() && self.has_applied_all() && self.decisions.ready.is_none();
-        if !decides_next || self.decisions.gathered > 0 || !self.machine.has_bundles() {
+        if !decides_next
+            || self.decisions.gathered > 0 && !runtime::mutant!("round.scripts_starve_held")
+            || !self.machine.has_bundles()
+        {
             return;
         }
         let mut is_barred = false;

@@ -21,12 +21,13 @@ impl Replica {
     }
 
     /// The counts that must be zero once no client waits for anything.
-    pub(crate) fn leftovers(&self) -> [(&'static str, usize); 4] {
+    pub(crate) fn leftovers(&self) -> [(&'static str, usize); 5] {
         [
             ("writes that wait to be applied", self.waiters.len()),
             ("reads", usize::from(!self.reads.is_empty())),
             ("reads in front of writes", usize::from(!self.deferred_reads.is_empty())),
             ("requests that wait for a lock", self.parked_count()),
+            ("requests that wait for blocks", usize::from(self.has_cold_lanes())),
         ]
     }
 }

@@ -6,7 +6,6 @@ use raft::Check;
 use snapshot::NotYet;
 
 use super::Replica;
-use super::states::ColdWrites;
 use super::task::Ended;
 use crate::app::bundle::BundleAnswer;
 use crate::app::{Pass, Ran};
@@ -102,9 +101,7 @@ impl Replica {
         if joined.len() < round.bundles.len() && self.machine.stop().is_none() {
             runtime::mark!("round.needs_blocks");
             (round.answers, round.machine) = (joined, Some(self.machine.lend(Doing::Turn)));
-            if !self.expects_cold_writes() {
-                self.cold_writes = ColdWrites::after_miss(0, self.raft.last());
-            }
+            self.note_miss();
             self.readiness.await_blocks();
             return self.round = Some(round);
         }

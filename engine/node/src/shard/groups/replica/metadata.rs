@@ -1,5 +1,7 @@
 //! The metadata that a leader gives the entries of [identified](crate::request::origin) requests.
 
+use std::collections::BTreeSet;
+
 use raft::NodeId;
 use smallvec::SmallVec;
 
@@ -8,6 +10,9 @@ use crate::request::{Offer, RequestHead, Routing};
 
 /// The most bytes of earlier answers that a leader keeps for metadata.
 const UNLOGGED_BYTES_MAX: usize = 4 << 20;
+
+/// No request is passed by this many of its node. Numbers that are further ahead are of an earlier start of that node.
+const PASSED_MAX: u64 = 1 << 24;
 
 /// The answer to an identified request. The next entry of the same origin carries it, unless the origin has it by then.
 pub(crate) struct Unlogged {
@@ -23,13 +28,13 @@ impl Unlogged {
     }
 }
 
-/// Drops the answers that the origins of `requests` do not await, and the oldest beyond the limit.
+/// Drops the answers that the origins of `requests` do not await, and the first ones beyond the limit.
 pub(crate) fn prune(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
     let mut pruned = Vec::new();
     for (head, _) in requests {
         if let Some((node, sequence)) = head.reply_to.origin().filter(|(node, _)| !pruned.contains(node)) {
-            // Higher numbers are of an earlier start of that node.
-            let awaited = head.reply_to.routing().oldest_awaited(sequence)..sequence;
+            let oldest = head.reply_to.routing().oldest_awaited(sequence);
+            let awaited = oldest..sequence.saturating_add(PASSED_MAX);
             unlogged.retain(|answer| answer.node != node || awaited.contains(&answer.sequence));
             pruned.push(node);
         }
@@ -40,6 +45,17 @@ pub(crate) fn prune(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
         bytes > UNLOGGED_BYTES_MAX
     };
     unlogged.drain(..unlogged.iter().rposition(is_beyond).map_or(0, |at| at + 1));
+}
+
+/// Sorts the answers by their numbers, which [`Metadata`] relies on. A request that has waited is decided after later ones.
+pub(crate) fn sort(unlogged: &mut [Unlogged]) {
+    unlogged.sort_by_key(|answer| answer.sequence);
+}
+
+/// Drops the answers to requests that have found no room.
+pub(crate) fn withdraw(unlogged: &mut Vec<Unlogged>, requests: &[Offer<'_>]) {
+    let origins = BTreeSet::from_iter(requests.iter().filter_map(|(head, _)| head.reply_to.origin()));
+    unlogged.retain(|answer| !origins.contains(&(answer.node, answer.sequence)));
 }
 
 /// The metadata for the entries of some writes. It takes no memory if none of them is identified.
@@ -110,7 +126,7 @@ impl Metadata {
 }
 
 /// Whether a request has a higher number than the `last` one of its origin. The metadata of one round relies on that, and parked
-/// requests, warm writes and bundles change their places.
+/// requests, cold ones and bundles change their places.
 #[inline]
 pub(crate) fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
     let Some((node, sequence)) = head.reply_to.origin() else { return true };
@@ -119,4 +135,34 @@ pub(crate) fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHea
         return true;
     };
     std::mem::replace(before, sequence) < sequence
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{GroupId, Time};
+
+    use super::*;
+    use crate::request::{Kind, ReplyTo};
+
+    #[test]
+    fn a_script_that_has_waited_keeps_the_answer_of_one_that_has_passed_it() {
+        let (node, body) = (NodeId(2), Vec::new());
+        let [late, write] = [(10, 0), (12, 2)].map(|(sequence, awaited)| {
+            let routing = Routing { term_tag: 1, awaited, ..Routing::default() };
+            let to = ReplyTo::Peer { node, shard: 0, sequence, routing, is_speculative: false };
+            RequestHead::new(GroupId(1), Kind::Write, to, Time(0))
+        });
+        let mut unlogged = Vec::from([9, 11, 1 << 40].map(|sequence| Unlogged::new((node, sequence), b"a")));
+        prune(&mut unlogged, &[(&late, &body)]);
+        unlogged.push(Unlogged::new((node, 10), b"b"));
+        sort(&mut unlogged);
+        let mut metadata = Metadata::default();
+        for (place, (head, carried)) in [(late, (10, &b"b"[..])), (write, (11, b"a"))].into_iter().enumerate()
+        {
+            metadata.add(place, (&head, &body), &unlogged);
+            assert!(Origin::read(metadata.of(place)).unwrap().answers().eq([carried]));
+        }
+        metadata.remove_logged(&mut unlogged);
+        assert!(unlogged.is_empty());
+    }
 }

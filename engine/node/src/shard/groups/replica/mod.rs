@@ -25,7 +25,7 @@ mod measuring;
 pub(super) mod metadata;
 mod passing;
 mod probing;
-mod reading;
+pub(super) mod reading;
 mod reads;
 pub(crate) mod room;
 mod round;
@@ -111,7 +111,8 @@ pub(crate) struct Replica {
     growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    cold_writes: states::ColdWrites,
+    /// As a leader it returns logged bundles until its log has this index, since a request has missed a block.
+    returns_bundles_until: Index,
 
     /// The writes that wait for their entries to be applied.
     waiters: Waiters,
@@ -219,7 +220,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
-            cold_writes: states::ColdWrites::None,
+            returns_bundles_until: Index::ZERO,
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,
             room: Room::default(),
@@ -316,8 +317,28 @@ impl Replica {
         self.leader().is_some_and(|leader| leader.parked().is_woken())
     }
 
-    /// Has the parked requests offered again, before the held ones.
-    pub(crate) fn unpark(&mut self, router: &mut Router) {
+    /// Has the requests offered again whose wait for locks or blocks is over, before the held ones.
+    #[inline]
+    pub(crate) fn hold_woken(&mut self, router: &mut Router) {
+        if self.has_woken() {
+            self.unpark(router);
+        }
+        // The result of a task holds only for the present front of the queue.
+        if self.leader().is_some_and(|leader| leader.cold().has_loaded())
+            && !self.is_busy()
+            && self.decisions.ready.is_none()
+        {
+            router.hold_in_front(self.cold_lanes().take_loaded());
+        }
+    }
+
+    /// The same for all requests that wait for locks or blocks.
+    pub(crate) fn hold_waiting(&mut self, router: &mut Router) {
+        self.unpark(router);
+        self.leader.iter_mut().for_each(|leader| router.hold_in_front(leader.cold_mut().take_all()));
+    }
+
+    fn unpark(&mut self, router: &mut Router) {
         self.machine.with_locks(|locks| locks.forget_waiting());
         if let Some(leader) = &mut self.leader {
             router.hold_in_front(leader.parked_mut().take_all());
@@ -498,6 +519,9 @@ impl Replica {
         self.waiters.expire(now, |to| answers.fail(to, Outcome::Unknown));
         self.deferred_reads.expire(now, |to| answers.retry_or_refuse(to));
         self.reads.expire(now, |to| answers.retry_or_refuse(to));
+        if let Some(leader) = &mut self.leader {
+            leader.cold_mut().expire(now, |head| answers.fail(head.reply_to, head.refusal(false, true)));
+        }
     }
 
     /// Ends all its requests, because it leaves its group.
@@ -526,6 +550,7 @@ impl Replica {
             || !self.deferred_reads.is_empty()
             || !self.replicas_waiters.is_empty()
             || self.parked_count() > 0
+            || self.has_cold_lanes()
     }
 }
 

@@ -49,6 +49,7 @@ impl Replica {
     pub(crate) fn lets_pass(&self, (head, body): Offer<'_>, unix_ms: Option<u64>) -> bool {
         head.kind == Kind::Read
             && head.reply_to.is_independent()
+            && self.leader().is_none_or(|leader| !leader.cold().has_lane_of(head.reply_to))
             && body.encoded_bytes() <= QUERY_BYTES_MAX
             && self
                 .machine

@@ -1,160 +1,118 @@
-//! Runs writes before their time, only to request the blocks that they will miss.
-//!
-//! A committed entry that misses a block holds up its group. So while writes miss, a leader loads their blocks before it appends them,
-//! and other connections pass them meanwhile: with reads, and with *warm* writes, which miss no block.
+//! Runs requests and entries before their time, only to request the blocks that they will miss.
 
-use std::collections::BTreeSet;
-
-use raft::{Check, Entry, EntryKind};
-use runtime::{Buffer, pulse};
-use snapshot::Lookups;
+use raft::{Check, Entry, EntryId, EntryKind, Index};
+use runtime::Buffer;
+use snapshot::{Attempts, Lookups};
 
 use super::Replica;
-use super::forking::is_bundle;
+use super::forking::{is_bundle, is_bundle_of_scripts};
 use super::reads::PROBED_MAX;
-use super::states::{ColdWrites, Loading};
+use super::states::TaskState;
 use super::task::Ended;
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
-use crate::request::{Class, Kind, Offer, encoded};
-use crate::shard::groups::router::Router;
+use crate::request::{Kind, Lane, Offer, ReplyTo, encoded};
+use crate::shard::answers::WALK_BLOCKS;
+use crate::shard::groups::leader::{ColdLanes, Warmth};
 
-/// The most writes whose blocks are loaded at a time.
-const WRITES_MAX: usize = 256;
-/// The most bytes of writes that are probed for warmth at a time, since that is done outside of a task.
-const WARM_BYTES_MAX: usize = 16 << 10;
-/// The most [work](pulse::work) for one such probe.
-const WARM_UNITS_MAX: u64 = 20_000;
-/// No write passes more held requests than this, which bounds the search.
-const PASSED_MAX: usize = 1024;
-
-fn is_plain_write((head, _): &Offer<'_>) -> bool {
-    head.kind == Kind::Write && head.reply_to.class() == Class::PlainWrite
-}
+/// After a miss a leader returns logged bundles for this many entries.
+const ENTRIES_AFTER_MISS: u64 = 1024;
 
 impl Replica {
+    /// The cold lanes of a replica that is known to lead.
+    pub(crate) fn cold_lanes(&mut self) -> &mut ColdLanes {
+        self.as_leader().cold_mut()
+    }
+
     #[inline]
-    pub(crate) fn expects_cold_writes(&self) -> bool {
-        self.cold_writes != ColdWrites::None
+    pub(super) fn has_cold_lanes(&self) -> bool {
+        self.leader().is_some_and(|leader| !leader.cold().is_empty())
     }
 
-    pub(crate) fn holds_cold_writes(&self) -> bool {
-        matches!(self.cold_writes, ColdWrites::Loading(..))
+    /// Whether a request may miss a block, or follow one that has. Data that fits in memory is never probed.
+    #[inline]
+    pub(crate) fn expects_misses(&self, lookups: &Lookups) -> bool {
+        self.has_cold_lanes()
+            || lookups.may_miss()
+                && self.machine.with_store(|store| store.is_resident()) == Some(false)
+                && !runtime::mutant!("write.loads_after_commit")
     }
 
-    /// Counts the probed writes that it has taken.
-    pub(crate) fn note_loaded_led(&mut self, requests: &[Offer<'_>]) {
-        if let ColdWrites::Expected { loaded, .. } | ColdWrites::Loading(Loading { warm: loaded, .. }) =
-            &mut self.cold_writes
-        {
-            *loaded = loaded.saturating_sub(requests.iter().copied().filter(is_plain_write).count());
+    pub(crate) fn note_miss(&mut self) {
+        self.returns_bundles_until = Index(self.raft.last().0 + ENTRIES_AFTER_MISS);
+    }
+
+    /// Counts decided requests like entries, since scripts that only read would never end the return of bundles.
+    pub(crate) fn count_warm_decisions(&mut self, led: &[Offer<'_>]) {
+        let count = led.iter().filter(|(head, _)| head.kind == Kind::Decide).count();
+        self.returns_bundles_until.0 = self.returns_bundles_until.0.saturating_sub(count as u64);
+    }
+
+    #[inline]
+    pub(crate) fn has_lately_missed(&self) -> bool {
+        self.raft.last() < self.returns_bundles_until || self.has_cold_lanes()
+    }
+
+    pub(crate) fn is_logged_bundle(&self, request: Offer<'_>) -> bool {
+        (request.0.kind == Kind::Write && is_bundle(request) || is_bundle_of_scripts(request))
+            && self.machine.has_bundles()
+    }
+
+    /// Finds the warmth of the first requests, unless the task for that pauses.
+    pub(crate) fn probe_requests(&mut self, requests: &[Offer<'_>], level: Level, lookups: &Lookups) {
+        let has_bundles = self.machine.has_bundles();
+        // The result of a task is used first, since another pause would void or delay it.
+        let has_result = matches!(self.task, TaskState::Ended) || self.decisions.ready.is_some();
+        let lanes = self.cold_lanes();
+        lanes.follow_queue(requests);
+        if has_result && lanes.warmths().next().is_some() {
+            return;
         }
-    }
-
-    /// How many of these requests need not wait for blocks. It may start a task.
-    pub(crate) fn count_loaded(&mut self, requests: &[Offer<'_>], level: Level, lookups: &Lookups) -> usize {
-        let mut places = (0..requests.len()).filter(|place| is_plain_write(&requests[*place])).peekable();
-        let writes = match self.cold_writes {
-            _ if places.peek().is_none() => 0,
-            // A decision lasts only for this turn, and may cover writes.
-            _ if self.decisions.ready.is_some() => requests.len(),
-            ColdWrites::Loading(loading) => loading.warm,
-            ColdWrites::Expected { loaded: loaded @ 1.., .. } => loaded,
-            ColdWrites::Loaded { writes, loads } => {
-                self.probe_writes(requests, (writes, loads), level, lookups)
-            }
-            ColdWrites::Expected { until, .. } if self.raft.last() < until => {
-                self.probe_writes(requests, (WRITES_MAX, 0), level, lookups)
-            }
-            ColdWrites::None | ColdWrites::Expected { .. } => {
-                self.cold_writes = ColdWrites::None;
-                requests.len()
-            }
+        // A decision is its own probe, and an independent read is set aside when it misses.
+        let needs_probe = |request @ (head, _): Offer<'_>| {
+            matches!(head.kind, Kind::Read | Kind::Write)
+                && head.reply_to != ReplyTo::Nobody
+                && head.reply_to.lane() != Lane::Step
+                && !head.reply_to.is_independent()
+                && !(has_bundles && is_bundle(request))
         };
-        if self.is_busy() { 0 } else { places.nth(writes).unwrap_or(requests.len()) }
-    }
-
-    /// Probes the first `count` plain writes, and returns how many may be appended. `loads` counts their earlier rounds of loading.
-    fn probe_writes(
-        &mut self,
-        requests: &[Offer<'_>],
-        (count, loads): (usize, u8),
-        level: Level,
-        lookups: &Lookups,
-    ) -> usize {
-        let writes = requests.iter().copied().filter(is_plain_write).take(count);
-        let writes = Vec::from_iter(writes.map(|(_, body)| encoded(body)));
-        let (count, before) = (writes.len(), self.cold_writes);
-        self.cold_writes = ColdWrites::Loading(Loading { probed: count, loads, ..Loading::default() });
+        let places = lanes.choose_probes(requests, needs_probe).into_iter();
+        let probes = Vec::from_iter(places.map(|at| (at, requests[at].0.kind, encoded(requests[at].1))));
+        if probes.is_empty() {
+            return;
+        }
+        let entry = EntryId::new(self.raft.term(), self.raft.last().next());
         let ended = self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
-            let misses = |write: &&Vec<u8>| {
-                let ahead = Ahead::Write { level, write, units_max: u64::MAX };
-                lookups.look_ahead(1, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
-                lookups.has_missed()
+            let probe = |(place, kind, bytes): &(usize, Kind, Vec<u8>)| {
+                let (ahead, blocks) = match kind {
+                    Kind::Read => (Ahead::Read(bytes), WALK_BLOCKS),
+                    _ => (Ahead::Write(entry, level, bytes), 1),
+                };
+                lookups.look_ahead(blocks, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
+                (*place, if lookups.has_missed() { Warmth::Cold } else { Warmth::Warm })
             };
-            // All writes are probed, so that one round loads their blocks.
-            if writes.iter().filter(misses).count() > 0 { Ended::Probed } else { Ended::FoundWarm }
+            Ended::Found(probes.iter().map(probe).collect())
         });
-        if !matches!(ended, Some(Ended::FoundWarm)) {
-            runtime::mark!("write.loads_ahead");
-            return 0;
+        if let Some(Ended::Found(found)) = ended {
+            self.cold_lanes().note_probes(found);
         }
-        self.cold_writes = match before {
-            ColdWrites::Expected { until, .. } => ColdWrites::Expected { loaded: count, until },
-            _ => ColdWrites::after_miss(count, self.raft.last()),
-        };
-        count
     }
 
-    /// Lets the warm writes overtake the held plain requests of other connections, and returns whether any do.
-    pub(crate) fn put_warm_first(&mut self, router: &mut Router, level: Level, lookups: &Lookups) -> bool {
-        let ColdWrites::Loading(mut loading @ Loading { warm: 0, .. }) = self.cold_writes else {
-            return false;
-        };
-        let has_news =
-            |router: &mut Router| router.take_new_writes() || loading.loads > 0 && loading.kept == 0;
-        if self.is_busy() || !has_news(router) || runtime::mutant!("write.cold_holds_all") {
-            return false;
+    /// Handles a decision that has missed blocks. `missed` has the places of those commands among the `requests` that are no reads.
+    pub(crate) fn note_cold_decision(&mut self, requests: &[Offer<'_>], missed: &[usize]) {
+        let heads =
+            Vec::from_iter(requests.iter().map(|(head, _)| *head).filter(|head| head.kind != Kind::Read));
+        match self.cold_lanes().note_missed(&Vec::from_iter(missed.iter().map(|place| heads[*place]))) {
+            true => self.attempts = Attempts::default(),
+            false => self.await_blocks(),
         }
-        let (mut room, until) = (WARM_BYTES_MAX, pulse::counted() + WARM_UNITS_MAX);
-        let mut is_warm = |write: &[u8]| {
-            // One long write leaves work for the others.
-            let (began, units_max) = (pulse::counted(), until.saturating_sub(pulse::counted()) / 2);
-            let ahead = Ahead::Write { level, write, units_max };
-            room.checked_sub(write.len()).map(|left| room = left).is_some()
-                && lookups.is_resident(|| self.machine.inspect(|machine| machine.look_ahead(ahead)))
-                && pulse::counted() - began <= units_max
-        };
-        let (mut waiting, mut kept, mut is_barred) = (BTreeSet::new(), 0, false);
-        let has_warm = router.put_first(PASSED_MAX, |request| {
-            let is_write = is_plain_write(&request.offer());
-            is_barred |= is_bundle(request.offer()) || !is_write && request.head.kind != Kind::Read;
-            let mut sender = request.head.reply_to.connection_name();
-            if sender.0.is_some() && runtime::mutant!("write.cold_holds_its_node") {
-                sender.1 = 0;
-            }
-            let is_next = !waiting.contains(&sender) || runtime::mutant!("write.passes_own_cold_write");
-            let passes = is_write && !is_barred && kept >= loading.kept && is_next && is_warm(&request.bytes);
-            if passes {
-                loading.warm += 1;
-                loading.probed -= usize::from(kept < loading.probed);
-            } else {
-                waiting.insert(sender);
-                kept += usize::from(is_write);
-            }
-            passes
-        });
-        self.cold_writes = ColdWrites::Loading(Loading { kept, ..loading });
-        has_warm
     }
 
     /// Probes the entries of `bytes` behind the next one, which has missed a block.
     pub(super) fn probe_entries(&mut self, bytes: &Buffer, level: Level, lookups: &Lookups) {
         runtime::mark!("apply.cold");
-        if !self.expects_cold_writes() && !runtime::mutant!("write.loads_after_commit") {
-            self.cold_writes = ColdWrites::after_miss(0, self.raft.last());
-        }
+        self.note_miss();
         let (bytes, next) = (bytes.clone(), self.raft.applied_index().next());
         self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
             let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);

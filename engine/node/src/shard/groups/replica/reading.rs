@@ -20,7 +20,7 @@ const REPLY_BYTES_KEPT_MAX: usize = 16 << 10;
 type Ready = Option<(Query, Option<Ran>)>;
 
 /// A group answers this many bytes of short reads at a time, so that they are sent from the processor's caches.
-const SERVED_BYTES_MAX: usize = 384 << 10;
+pub(in crate::shard::groups) const SERVED_BYTES_MAX: usize = 384 << 10;
 
 impl Replica {
     /// Answers the reads for which `proof` holds. False: some must wait, and so must the next entry, because the
@@ -97,20 +97,18 @@ impl Replica {
     /// Notes the round that loads the blocks which it has missed so far.
     pub(crate) fn await_load(&mut self, round: u64) {
         self.reads.await_load(round);
-        if !self.has_paused_task() {
-            self.cold_writes.await_load(round);
-        }
+        self.leader.iter_mut().for_each(|leader| leader.cold_mut().await_load(round));
     }
 
     /// Ends a round. False: nothing has changed for it, and another of its rounds is under way.
     pub(crate) fn end_load(&mut self, round: u64) -> bool {
-        let has_writes = self.cold_writes.end_load(round, self.raft.last());
+        let has_lanes = self.leader.as_mut().is_some_and(|leader| leader.cold_mut().end_load(round));
         // The answer of a paused query counts only if its read is still the first.
         if self.is_busy() {
             self.reads.forget_load(round);
             return true;
         }
-        self.reads.end_load(round) || has_writes || !self.reads.has_cold()
+        self.reads.end_load(round) || has_lanes || !self.reads.has_cold()
     }
 
     /// Answers the read whose task was paused, if it still waits.

@@ -9,6 +9,7 @@ use snapshot::{Attempts, Lookups, NotYet, PausedLook};
 use super::machine::Machine;
 use crate::app::{Decided, Ran};
 use crate::base::health::Doing;
+use crate::shard::groups::leader::Warmth;
 
 /// What a task takes along from its replica, and brings back.
 pub(crate) struct Worker {
@@ -39,8 +40,8 @@ pub(crate) enum Ended {
     Joined(Vec<Vec<u8>>),
     /// Later requests have run ahead, to request their blocks.
     Probed,
-    /// The probed writes have missed no block.
-    FoundWarm,
+    /// The same at a leader, with the warmth of each place in its queue.
+    Found(Vec<(usize, Warmth)>),
 }
 
 /// Why a read may be answered from the present state.
@@ -69,8 +70,8 @@ pub(crate) struct Decision {
     pub(crate) last: Index,
     pub(crate) unix_ms: u64,
     pub(crate) commands: Vec<Vec<u8>>,
-    /// `Ok(None)`: the machine panicked.
-    pub(crate) decided: Result<Option<Vec<Decided>>, NotYet>,
+    /// `Ok(None)`: the machine panicked. The error has the places of the commands that have missed blocks.
+    pub(crate) decided: Result<Option<Vec<Decided>>, Vec<usize>>,
 }
 
 /// A task that has paused.

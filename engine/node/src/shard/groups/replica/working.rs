@@ -86,6 +86,6 @@ impl Replica {
     /// Ends the script of the paused task, and returns whether there is one.
     pub(crate) fn kill_script(&mut self) -> bool {
         let TaskState::Paused(task) = &mut self.task else { return false };
-        !self.decisions.are_of_bundles && task.kill_script()
+        task.kill_script()
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use raft::{EntryId, NodeId, Time};
 
-use crate::request::{Kind, Offer, Outcome, ReplyTo, Request, RequestHead, Retry};
+use crate::request::{Offer, Outcome, ReplyTo, Request, RequestHead, Retry};
 use crate::shard::answers::Answers;
 use crate::shard::turn::Turn;
 use barriers::Barriers;
@@ -46,8 +46,6 @@ pub(crate) struct Router {
     held_bytes: usize,
     /// An independent read has been held since those were last put first.
     has_new_reads: bool,
-    /// The same for a write.
-    has_new_writes: bool,
     cause: Cause,
     forwarded: Forwarded,
     gate: Gate,
@@ -219,7 +217,6 @@ impl Router {
 
     /// Holds a request until a leader takes it.
     pub(crate) fn hold(&mut self, request: Request) {
-        self.has_new_writes |= request.head.kind == Kind::Write;
         self.has_new_reads |= request.head.reply_to.is_independent();
         self.held_bytes += request.bytes.len();
         self.held.push_back(request);
@@ -266,11 +263,6 @@ impl Router {
 
     pub(crate) fn first_held(&self) -> Option<crate::request::Offer<'_>> {
         self.held.front().map(Request::offer)
-    }
-
-    /// Whether a write has been held since the last call.
-    pub(crate) fn take_new_writes(&mut self) -> bool {
-        std::mem::take(&mut self.has_new_writes)
     }
 
     /// Takes out all held requests, in order.

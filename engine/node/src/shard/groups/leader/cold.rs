@@ -1,0 +1,263 @@
+//! The requests that wait at a leader for blocks, each with the rest of its lane, and what probes have found about the next requests.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raft::Time;
+
+use crate::request::lane::ConnectionName;
+use crate::request::{Kind, Lane, Offer, ReplyTo, Request, RequestHead};
+use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
+
+/// The most requests that are probed ahead of their turn, in the group's queue and in each cold lane.
+const WINDOW: usize = 256;
+/// After this many loads a request holds up its group, so that it ends even with a cache that is too small.
+const LOADS_MAX: u8 = 32;
+/// After this many loads for one request the window narrows, since the blocks of many deep searches would evict each other.
+const WIDE_LOADS: u8 = 4;
+const NARROW_WINDOW: usize = 4;
+
+/// What a leader knows about the blocks of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Warmth {
+    Unprobed,
+    /// It can be led.
+    Warm,
+    /// It has missed a block.
+    Cold,
+}
+
+/// The state of the blocks that a lane has missed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Blocks {
+    Requested,
+    InLoad(u64),
+    Loaded,
+}
+
+/// A cold request, and the later ones of its lane.
+struct ColdLane {
+    requests: VecDeque<Request>,
+    bytes: usize,
+    blocks: Blocks,
+    /// The number of earlier loads for the first request.
+    loads: u8,
+}
+
+/// The cold lanes of a leader.
+#[derive(Default)]
+pub(crate) struct ColdLanes {
+    lanes: BTreeMap<ConnectionName, ColdLane>,
+    /// The first request of each lane that is offered again, and the number of its loads.
+    woken: BTreeMap<ConnectionName, (ReplyTo, u8)>,
+    has_loaded: bool,
+    /// Some request has come from outside this node's own lane. Until then none could pass, so none is probed.
+    has_other_lanes: bool,
+    /// One for each request at the front of the group's queue. They affect speed only.
+    warmths: VecDeque<(ReplyTo, Warmth)>,
+}
+
+fn lane_of(to: ReplyTo) -> ConnectionName {
+    let (node, name) = to.connection_name();
+    (node, if node.is_some() && runtime::mutant!("write.cold_holds_its_node") { 0 } else { name })
+}
+
+fn window_after(loads: u8) -> usize {
+    if loads < WIDE_LOADS { WINDOW } else { NARROW_WINDOW }
+}
+
+impl ColdLanes {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lanes.is_empty()
+    }
+
+    /// Whether further cold requests must stay in the group's queue, which has the same limits.
+    pub(crate) fn is_full(&self) -> bool {
+        let sum = |size: fn(&ColdLane) -> usize| self.lanes.values().map(size).sum::<usize>();
+        sum(|lane| lane.requests.len()) >= HELD_REQUESTS_MAX || sum(|lane| lane.bytes) >= HELD_BYTES_MAX
+    }
+
+    /// Whether a request must wait behind a cold one.
+    pub(crate) fn has_lane_of(&self, to: ReplyTo) -> bool {
+        !self.is_empty()
+            && to.lane() != Lane::Step
+            && self.lanes.contains_key(&lane_of(to))
+            && !runtime::mutant!("write.passes_own_cold_write")
+    }
+
+    fn loads_of(&self, to: ReplyTo) -> u8 {
+        self.woken.get(&lane_of(to)).filter(|(first, _)| *first == to).map_or(0, |(_, loads)| *loads)
+    }
+
+    /// Aligns the known warmths with the requests that are offered.
+    pub(crate) fn follow_queue(&mut self, requests: &[Offer<'_>]) {
+        let targets = || requests.iter().take(WINDOW).map(|(head, _)| head.reply_to);
+        if let Some(place) = targets().zip(&self.warmths).position(|(to, (known, _))| to != *known) {
+            self.warmths.truncate(place);
+        }
+        let known = self.warmths.len();
+        self.warmths.extend(targets().skip(known).map(|to| (to, Warmth::Unprobed)));
+    }
+
+    /// The warmth of each request, up to the first that is not probed.
+    pub(crate) fn warmths(&self) -> impl Iterator<Item = Warmth> {
+        let all = self.warmths.iter().take(WINDOW).map(|(_, warmth)| *warmth);
+        all.take_while(|warmth| *warmth != Warmth::Unprobed)
+    }
+
+    /// The places of the requests to probe now. Those for which `needs_probe` is false count as warm.
+    pub(crate) fn choose_probes(
+        &mut self,
+        requests: &[Offer<'_>],
+        needs_probe: impl Fn(Offer<'_>) -> bool,
+    ) -> Vec<usize> {
+        let (mut places, mut end, mut starved) = (Vec::new(), WINDOW, None);
+        let loads_max = if runtime::mutant!("write.loads_once") { 1 } else { LOADS_MAX };
+        for (place, &request) in requests.iter().enumerate() {
+            let Some(&(to, warmth)) = self.warmths.get(place).filter(|_| place < end) else { break };
+            if warmth != Warmth::Unprobed {
+                continue;
+            }
+            let (loads, name) = (self.loads_of(to), lane_of(to));
+            if loads >= loads_max {
+                starved = Some(name);
+            }
+            let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.loads);
+            self.has_other_lanes |= name != (None, 0);
+            if starved == Some(name) || !self.has_other_lanes || !needs_probe(request) {
+                self.warmths[place].1 = Warmth::Warm;
+            } else if self.lanes.get(&name).is_some_and(is_far_behind) {
+                self.warmths[place].1 = Warmth::Cold;
+            } else {
+                end = end.min(place + window_after(loads));
+                places.push(place);
+            }
+        }
+        places
+    }
+
+    /// Takes the results of the probes at some places.
+    pub(crate) fn note_probes(&mut self, found: Vec<(usize, Warmth)>) {
+        for (place, warmth) in found {
+            self.warmths.get_mut(place).into_iter().for_each(|(_, known)| *known = warmth);
+        }
+    }
+
+    /// Marks the requests whose decisions have missed blocks. False: they cannot wait aside, so their group must wait.
+    pub(crate) fn note_missed(&mut self, missed: &[&RequestHead]) -> bool {
+        let place_of = |head: &&RequestHead| {
+            let to = head.reply_to;
+            let place = self.warmths.iter().take(WINDOW).position(|known| *known == (to, Warmth::Warm))?;
+            let may_wait = to.lane() != Lane::Step
+                && self.loads_of(to) < LOADS_MAX
+                && !(head.kind == Kind::Decide && runtime::mutant!("decide.cold_holds_all"));
+            may_wait.then_some((place, Warmth::Cold))
+        };
+        let found: Option<Vec<_>> = missed.iter().map(place_of).collect();
+        found.filter(|found| !found.is_empty()).map(|found| self.note_probes(found)).is_some()
+    }
+
+    /// Adds a request to its cold lane, which may be a new one.
+    pub(crate) fn add(&mut self, request: Request) {
+        let to = request.head.reply_to;
+        let new = ColdLane {
+            requests: VecDeque::new(),
+            bytes: 0,
+            blocks: Blocks::Requested,
+            loads: self.loads_of(to),
+        };
+        let lane = self.lanes.entry(lane_of(to)).or_insert(new);
+        lane.bytes += request.bytes.len();
+        lane.requests.push_back(request);
+    }
+
+    /// Forgets the first requests of the queue, which have left it.
+    pub(crate) fn note_taken(&mut self, count: usize) {
+        for (to, _) in self.warmths.drain(..count) {
+            self.woken.remove(&lane_of(to));
+        }
+    }
+
+    /// Notes the load that brings the blocks which were missed so far.
+    pub(crate) fn await_load(&mut self, load: u64) {
+        for lane in self.lanes.values_mut().filter(|lane| lane.blocks == Blocks::Requested) {
+            lane.blocks = Blocks::InLoad(load);
+        }
+    }
+
+    /// Ends a load, and returns whether a lane can go on.
+    pub(crate) fn end_load(&mut self, load: u64) -> bool {
+        for lane in self.lanes.values_mut().filter(|lane| lane.blocks == Blocks::InLoad(load)) {
+            (lane.blocks, self.has_loaded) = (Blocks::Loaded, true);
+        }
+        self.has_loaded
+    }
+
+    #[inline]
+    pub(crate) fn has_loaded(&self) -> bool {
+        self.has_loaded
+    }
+
+    /// Takes out the lanes whose blocks are loaded, for the front of the queue. A loaded block may lead to another, so they are probed again.
+    pub(crate) fn take_loaded(&mut self) -> Vec<Request> {
+        let mut requests = Vec::new();
+        self.has_loaded = false;
+        self.lanes.retain(|name, lane| {
+            if lane.blocks == Blocks::Loaded {
+                self.woken.insert(*name, (lane.requests[0].head.reply_to, lane.loads.saturating_add(1)));
+                requests.extend(lane.requests.drain(..));
+            }
+            !lane.requests.is_empty()
+        });
+        for request in requests.iter().rev() {
+            self.warmths.push_front((request.head.reply_to, Warmth::Unprobed));
+        }
+        requests
+    }
+
+    pub(crate) fn take_all(&mut self) -> Vec<Request> {
+        std::mem::take(self).lanes.into_values().flat_map(|lane| lane.requests).collect()
+    }
+
+    /// Drops the requests of a node that will send them again.
+    pub(super) fn drop_node(&mut self, node: raft::NodeId) {
+        self.lanes
+            .retain(|(origin, _), _| *origin != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
+    }
+
+    /// Gives `refuse` the requests whose deadline has passed.
+    pub(crate) fn expire(&mut self, now: Time, mut refuse: impl FnMut(&RequestHead)) {
+        self.lanes.retain(|_, ColdLane { requests, bytes, .. }| {
+            let overdue = requests.iter().take_while(|request| request.head.deadline <= now).count();
+            for request in requests.drain(..overdue) {
+                *bytes -= request.bytes.len();
+                refuse(&request.head);
+            }
+            !requests.is_empty()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn full_lanes_get_room_by_a_deadline_and_by_their_own_load() {
+        let (mut lanes, mut refused) = (ColdLanes::default(), Vec::new());
+        for call in 1..=4 {
+            assert!(!lanes.is_full());
+            let head = RequestHead::new(GroupId(1), Kind::Write, ReplyTo::Handle { call }, Time(call));
+            lanes.add(Request { head, bytes: vec![0; HELD_BYTES_MAX / 4] });
+        }
+        assert!(lanes.is_full());
+        lanes.expire(Time(1), |head| refused.push(head.deadline));
+        assert_eq!((refused, lanes.is_full()), (vec![Time(1)], false));
+        lanes.await_load(7);
+        assert_eq!([6, 7].map(|load| lanes.end_load(load)), [false, true]);
+        assert!(lanes.take_loaded().iter().map(|request| request.head.deadline.0).eq(2..=4));
+        assert!(lanes.is_empty());
+    }
+}
