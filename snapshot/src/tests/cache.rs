@@ -3,10 +3,11 @@
 use std::ops::Bound::{Excluded, Unbounded};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use testkit::disk::block_on;
+
 use super::GROUP;
 use super::group::{Group, REFUSED, cold, key};
 use crate::file::reader::Section;
-use crate::tests::fake_disk::run;
 use crate::{Load, NotYet, SnapshotError};
 
 /// Of each round and file: the section that was loaded, and how many blocks.
@@ -114,7 +115,7 @@ fn what_a_machine_makes_of_missing_blocks_is_dropped_even_a_panic() {
 fn a_rotten_block_is_not_loaded() {
     let (mut group, files) = cold(&[2000], u64::MAX);
     let path = files.files().next().unwrap().file.path();
-    let mut bytes = group.disk.bytes(path);
+    let mut bytes = group.disk.bytes(path).unwrap();
     bytes[50_000] ^= 1;
     group.disk.put(path, &bytes);
     let whole = group.restart(true);
@@ -147,7 +148,7 @@ fn files_are_kept_while_they_are_open_also_an_empty_one() {
     assert_eq!((files.get(b"key"), files.entries_from(b"").count()), (None, 0));
     group.store.clear();
     group.loader.folder.forget(GROUP);
-    assert_eq!(run(group.loader.folder.collect()).unwrap(), 0);
+    assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 0);
     drop(files);
-    assert_eq!(run(group.loader.folder.collect()).unwrap(), 1);
+    assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 1);
 }

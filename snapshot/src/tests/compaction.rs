@@ -61,11 +61,11 @@ fn a_crash_at_any_operation_leaves_the_same_keys() {
         let mut group = converted(300);
         (0..300).step_by(3).for_each(|number| group.store.delete(&key(number)));
         add(&mut group, 0..0, &[2]);
-        group.disk.crash_after(crash);
+        group.disk.cut_power_after(crash);
         if group.compact(FILE_BYTES).is_ok() {
             return assert!(crash > 15);
         }
-        group.disk = group.disk.after_crash(super::crash::generator(crash as u64));
+        group.disk.crash(crash);
         group.loader.folder = open(&group.disk, &[group.manifest()]).0;
         group.restart(true).unwrap();
         assert_eq!(count(&group), 200, "crash {crash}");

@@ -3,8 +3,8 @@
 use std::ops::Bound::Unbounded;
 
 use fastrand::Rng;
+use testkit::disk::block_on;
 
-use super::fake_disk::run;
 use super::group::{Group, key};
 use crate::{Encoding, FileStream, NotYet};
 
@@ -31,7 +31,7 @@ fn values_of_any_size_come_back_and_random_ones_stay_raw() {
         assert!(group.store.range((Unbounded, Unbounded), false).map(|item| item.unwrap().1).eq(&values));
         let file = group.manifest().runs[0][0];
         assert!(file.bytes < file.plain_bytes / 4, "{file:?}");
-        run(async {
+        block_on(async {
             FileStream::open(&group.disk, &group.loader.folder.path(file.name)).await?.verify().await
         })
         .unwrap();
@@ -57,7 +57,7 @@ fn rot_in_a_compressed_block_is_found_by_reads_and_compactions() {
     for encoding in [Encoding::Lz4, Encoding::Zstd] {
         let mut group = group_of(encoding, 0, (0..2000).map(|number| text(number, 1000)));
         let path = group.loader.folder.path(group.manifest().runs[0][0].name);
-        let mut bytes = group.disk.bytes(&path);
+        let mut bytes = group.disk.bytes(&path).unwrap();
         bytes[8000] ^= 1;
         group.disk.put(&path, &bytes);
         group.restart(false).unwrap();

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use proptest::prelude::*;
+use testkit::disk::{SimDisk, block_on};
 
 use super::{Items, file_of, mixed_items};
-use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{CHUNK_BYTES, FileReader, FileStream, PAGE_BYTES, SnapshotError};
 
 fn small_items() -> Items {
@@ -13,9 +13,9 @@ fn small_items() -> Items {
 }
 
 fn verify(bytes: &[u8]) -> Result<(), SnapshotError> {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     disk.put(Path::new("f.run"), bytes);
-    run(async { FileStream::open(&disk, Path::new("f.run")).await?.verify().await })
+    block_on(async { FileStream::open(&disk, Path::new("f.run")).await?.verify().await })
 }
 
 /// Uses what is there without verifying all of it; must not panic.

@@ -4,19 +4,20 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 
 use raft::Index;
+use testkit::disk::block_on;
 
 use super::group::{Group, cold, key};
 use super::spec;
-use crate::tests::fake_disk::run;
 use crate::{Changes, FlushError, Flushed, Merges};
 
 const KEYS: u32 = 4000;
 
 fn flush(group: &mut Group, merges: Merges) -> Result<Flushed, FlushError> {
-    let flushed = run(group
-        .begin_flush()
-        .merging(merges, crate::Reach::ALL)
-        .run(crate::BuildSpec { encoding: crate::Encoding::Raw, ..spec() }, Rc::new(|_| Box::pin(async {}))));
+    let flushed =
+        block_on(group.begin_flush().merging(merges, crate::Reach::ALL).run(
+            crate::BuildSpec { encoding: crate::Encoding::Raw, ..spec() },
+            Rc::new(|_| Box::pin(async {})),
+        ));
     group.store.flushed(flushed.is_ok());
     flushed.iter().for_each(|flushed| group.loader.folder.publish(&flushed.manifest));
     flushed

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use proptest::prelude::*;
+use testkit::disk::{SimDisk, SimFile, block_on};
 
 use super::{DIR, GROUP, Items, build, file_of, id, mixed_items, open, push, spec};
-use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     Builder, FileReader, FileStream, ItemError, KEY_BYTES_MAX, Map, PAGE_BYTES, Room, SnapshotError,
     VALUE_BYTES_MAX,
@@ -15,7 +15,7 @@ fn read_all<B: std::ops::Deref<Target = [u8]>>(run: &FileReader<B>) -> Items {
     run.items().map(|item| item.unwrap()).map(|item| (item.key.to_vec(), item.value.to_vec())).collect()
 }
 
-async fn scan_all(file: FileStream<crate::tests::fake_disk::FakeFile>) -> Items {
+async fn scan_all(file: FileStream<SimFile>) -> Items {
     let mut scan = file.scan().await.unwrap();
     let mut found = Items::new();
     while let Some(blocks) = scan.next().await.unwrap() {
@@ -29,12 +29,12 @@ async fn scan_all(file: FileStream<crate::tests::fake_disk::FakeFile>) -> Items 
 #[test]
 fn all_kinds_of_items_come_back() {
     let items = mixed_items();
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let finished = run(build(&folder, id(42), &items)).unwrap();
+    let finished = block_on(build(&folder, id(42), &items)).unwrap();
     let path = folder.path(finished.reference.name);
 
-    let in_place = FileReader::open(disk.bytes(&path), &path).unwrap();
+    let in_place = FileReader::open(disk.bytes(&path).unwrap(), &path).unwrap();
     in_place.expect(&finished.reference).unwrap();
     in_place.check_blocks().unwrap();
     assert_eq!(read_all(&in_place), items);
@@ -54,14 +54,14 @@ fn all_kinds_of_items_come_back() {
         in_place.items_from(b"key 000998x").unwrap().map(|item| item.unwrap().value.len()).collect();
     assert_eq!(tail, [999 % 97, 3_000_000, 13, 16_000]);
 
-    let mut on_disk = run(FileStream::open(&disk, &path)).unwrap();
+    let mut on_disk = block_on(FileStream::open(&disk, &path)).unwrap();
     on_disk.expect(&finished.reference).unwrap();
     assert_eq!(on_disk.summary(), summary);
-    run(on_disk.verify()).unwrap();
+    block_on(on_disk.verify()).unwrap();
     for key in [&b"large"[..], b"key 000500", b"", b"absent", &[0xff; 65_000]] {
         assert_eq!(in_place.get_filtered(key).unwrap(), in_place.get(key).unwrap());
     }
-    assert_eq!(run(scan_all(on_disk)), items);
+    assert_eq!(block_on(scan_all(on_disk)), items);
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn values_come_in_parts_as_well() {
     let small: Items = (100..200_u8).map(|key| (vec![key], vec![key; 4096])).collect();
     let whole =
         file_of(&[vec![(b"a".to_vec(), value.clone()), (b"b".to_vec(), Vec::new())], small.clone()].concat());
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let finished = run(async {
+    let finished = block_on(async {
         let mut builder = Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec()).await.unwrap();
         builder.push_value(b"a", value.len()).unwrap();
         let mut held_bytes_max = 0;
@@ -149,18 +149,18 @@ fn values_come_in_parts_as_well() {
         }
         builder.finish().await.unwrap()
     });
-    let bytes = disk.bytes(&folder.path(finished.reference.name));
+    let bytes = disk.bytes(&folder.path(finished.reference.name)).unwrap();
     assert!(bytes[..] == whole[..], "the file does not tell which way its items came");
     FileReader::open(bytes, Path::new("p")).unwrap().check_blocks().unwrap();
 }
 
 #[test]
 fn items_that_do_not_belong_are_refused_and_change_nothing() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let mut builder = run(Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec())).unwrap();
+    let mut builder = block_on(Builder::create(folder.begin_build(GROUP, id(42)).unwrap(), spec())).unwrap();
     let items: Items = vec![(b"b".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"2".to_vec())];
-    run(push(&mut builder, &items)).unwrap();
+    block_on(push(&mut builder, &items)).unwrap();
     assert_eq!(builder.push(b"a", b""), Err(ItemError::OutOfOrder));
     assert_eq!(builder.push_value(b"a", 100_000), Err(ItemError::OutOfOrder));
     let long = vec![0xff; KEY_BYTES_MAX + 1];
@@ -169,19 +169,20 @@ fn items_that_do_not_belong_are_refused_and_change_nothing() {
     assert_eq!(refused, Err(ItemError::ValueTooLong(VALUE_BYTES_MAX + 1)));
     let largest = vec![7; VALUE_BYTES_MAX];
     assert_eq!(builder.push(&long[1..], &largest), Ok(Room::Flush));
-    let finished = run(builder.finish()).unwrap();
-    let run = FileReader::open(disk.bytes(&folder.path(finished.reference.name)), Path::new("x")).unwrap();
+    let finished = block_on(builder.finish()).unwrap();
+    let run =
+        FileReader::open(disk.bytes(&folder.path(finished.reference.name)).unwrap(), Path::new("x")).unwrap();
     run.check_blocks().unwrap();
     assert_eq!(read_all(&run), [&items[..], &[(long[1..].to_vec(), largest)]].concat());
 }
 
 #[test]
 fn another_file_is_not_taken_for_the_expected_one() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let finished = run(build(&folder, id(42), &mixed_items())).unwrap();
+    let finished = block_on(build(&folder, id(42), &mixed_items())).unwrap();
     let path = folder.path(finished.reference.name);
-    let file = run(FileStream::open(&disk, &path)).unwrap();
+    let file = block_on(FileStream::open(&disk, &path)).unwrap();
     let mut other = finished.reference;
     other.name.id = id(43);
     let text = file.expect(&other).unwrap_err().to_string();

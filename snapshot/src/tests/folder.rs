@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use super::{DIR, GROUP, Items, build, id, manifest, open};
-use crate::tests::fake_disk::{FakeDisk, run};
+use testkit::disk::{SimDisk, block_on};
+
+use super::{DIR, GROUP, Items, build, id, manifest, names, open};
 use crate::{Builder, Refused, Stage, Use};
 
 fn items() -> Items {
@@ -12,76 +13,76 @@ fn items() -> Items {
 
 #[test]
 fn what_is_used_or_live_is_never_deleted() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let first = run(build(&folder, id(10), &items())).unwrap();
+    let first = block_on(build(&folder, id(10), &items())).unwrap();
     let name = first.reference.name;
-    assert_eq!(run(folder.collect()).unwrap(), 0, "finished and held");
+    assert_eq!(block_on(folder.collect()).unwrap(), 0, "finished and held");
     folder.publish(&manifest(id(10), &[&first]));
     drop(first);
-    assert_eq!(run(folder.collect()).unwrap(), 0, "live");
+    assert_eq!(block_on(folder.collect()).unwrap(), 0, "live");
 
     let (sending, serving) =
         (folder.hold(name, Use::Sending).unwrap(), folder.hold(name, Use::Serving).unwrap());
-    let second = run(build(&folder, id(20), &items())).unwrap();
+    let second = block_on(build(&folder, id(20), &items())).unwrap();
     folder.publish(&manifest(id(20), &[&second]));
-    assert_eq!(run(folder.collect()).unwrap(), 0, "superseded and used");
+    assert_eq!(block_on(folder.collect()).unwrap(), 0, "superseded and used");
     let status = folder.status();
     assert_eq!((status[0].name, status[0].live), (name, false));
     assert_eq!(status[0].uses, [Use::Sending, Use::Serving]);
     assert_eq!((status[1].live, status[1].uses.as_slice()), (true, &[Use::Building][..]));
     drop(serving);
-    assert_eq!(run(folder.collect()).unwrap(), 0, "still used once");
+    assert_eq!(block_on(folder.collect()).unwrap(), 0, "still used once");
     drop(sending);
-    assert_eq!(run(folder.collect()).unwrap(), 1);
+    assert_eq!(block_on(folder.collect()).unwrap(), 1);
     assert_eq!(folder.hold(name, Use::Serving).unwrap_err(), Refused::Unknown(name));
-    assert_eq!(disk.names(Path::new(DIR)), ["g3-i20-t7-b0.run"]);
+    assert_eq!(names(&disk), ["g3-i20-t7-b0.run"]);
     assert_eq!(folder.manifest(GROUP).unwrap().id, id(20));
 
     folder.forget(GROUP);
     drop(second);
-    assert_eq!(run(folder.collect()).unwrap(), 1);
-    assert!(disk.names(Path::new(DIR)).is_empty() && folder.status().is_empty());
+    assert_eq!(block_on(folder.collect()).unwrap(), 1);
+    assert!(names(&disk).is_empty() && folder.status().is_empty());
 }
 
 #[test]
 fn what_was_given_up_goes() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
     let slot = folder.begin_build(GROUP, id(10)).unwrap();
-    let builder = run(Builder::create(slot, super::spec())).unwrap();
+    let builder = block_on(Builder::create(slot, super::spec())).unwrap();
     assert_eq!(folder.status()[0].stage, Stage::Building);
-    assert_eq!(run(folder.collect()).unwrap(), 0);
+    assert_eq!(block_on(folder.collect()).unwrap(), 0);
     drop(builder);
     drop(folder.begin_receive(GROUP, id(11)).unwrap());
-    drop(run(build(&folder, id(12), &items())).unwrap());
-    assert_eq!(disk.names(Path::new(DIR)), ["g3-i10-t7-b0.run.tmp", "g3-i12-t7-b0.run"]);
-    assert_eq!(run(folder.collect()).unwrap(), 2, "and one that never was a file");
-    assert!(disk.names(Path::new(DIR)).is_empty() && folder.status().is_empty());
+    drop(block_on(build(&folder, id(12), &items())).unwrap());
+    assert_eq!(names(&disk), ["g3-i10-t7-b0.run.tmp", "g3-i12-t7-b0.run"]);
+    assert_eq!(block_on(folder.collect()).unwrap(), 2, "and one that never was a file");
+    assert!(names(&disk).is_empty() && folder.status().is_empty());
 }
 
 #[test]
 fn names_are_given_once() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let first = run(build(&folder, id(10), &items())).unwrap();
+    let first = block_on(build(&folder, id(10), &items())).unwrap();
     let slot = folder.begin_receive(GROUP, id(10)).unwrap();
     assert_eq!((first.reference.name.build, slot.name().build), (0, 1));
     assert_eq!(folder.begin_build(GROUP, id(9)).unwrap().name().build, 0);
     folder.publish(&manifest(id(10), &[&first]));
     drop((first, slot));
     let (folder, report) = open(&disk, &[folder.manifest(GROUP).unwrap()]);
-    assert!(disk.removed().is_empty() && report.missing.is_empty());
+    assert!(disk.take_removed().is_empty() && report.missing.is_empty());
     assert_eq!(folder.begin_build(GROUP, id(10)).unwrap().name().build, 1);
 }
 
 #[test]
 fn a_named_file_that_is_missing_is_reported_and_its_name_not_reused() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let first = run(build(&folder, id(10), &items())).unwrap();
+    let first = block_on(build(&folder, id(10), &items())).unwrap();
     let manifest = manifest(id(10), &[&first]);
-    let (folder, report) = open(&FakeDisk::default(), std::slice::from_ref(&manifest));
+    let (folder, report) = open(&SimDisk::new(), std::slice::from_ref(&manifest));
     assert_eq!(report.missing, [first.reference.name]);
     assert_eq!(folder.begin_build(GROUP, id(10)).unwrap().name().build, 1);
     assert!(folder.hold(first.reference.name, Use::Installing).is_err());
@@ -89,7 +90,7 @@ fn a_named_file_that_is_missing_is_reported_and_its_name_not_reused() {
 
 #[test]
 fn limits_hold() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
     let slots = (folder.begin_build(GROUP, id(1)).unwrap(), folder.begin_build(GROUP, id(2)).unwrap());
     let refused = folder.begin_build(GROUP, id(3)).unwrap_err();
@@ -97,7 +98,7 @@ fn limits_hold() {
     let receives: Vec<_> = (0..4).map(|index| folder.begin_receive(GROUP, id(index)).unwrap()).collect();
     assert!(folder.begin_receive(GROUP, id(3)).is_err());
     drop((slots, receives));
-    let file = run(build(&folder, id(4), &items())).unwrap();
+    let file = block_on(build(&folder, id(4), &items())).unwrap();
     let sends: Vec<_> = (0..4).map(|_| folder.hold(file.reference.name, Use::Sending).unwrap()).collect();
     assert!(folder.hold(file.reference.name, Use::Sending).is_err());
     drop(sends);
@@ -106,24 +107,24 @@ fn limits_hold() {
 
 #[test]
 fn only_our_leftovers_are_removed_after_a_start() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let ours = ["g3-i1-t1-b0.run", "g3-i2-t1-b0.run.tmp", "g3-i2-t1-b1.run.part", "g3-i1-t1-b0.run.tmp"];
     for name in ours.into_iter().chain(["README", "g3.run"]) {
         disk.put(&Path::new(DIR).join(name), b"x");
     }
     let (folder, report) =
-        run(crate::Folder::open(disk.clone(), Path::new(DIR), &[], Default::default())).unwrap();
+        block_on(crate::Folder::open(disk.clone(), Path::new(DIR), &[], Default::default())).unwrap();
     assert_eq!(report.strangers, ["README", "g3.run"]);
-    assert_eq!(run(folder.collect()).unwrap(), 3);
-    assert_eq!(disk.names(Path::new(DIR)), ["README", "g3.run"]);
+    assert_eq!(block_on(folder.collect()).unwrap(), 3);
+    assert_eq!(names(&disk), ["README", "g3.run"]);
 }
 
 #[test]
 #[should_panic(expected = "published before it was complete")]
 fn publishing_what_is_not_durable_is_a_bug() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let first = run(build(&folder, id(10), &items())).unwrap();
-    let (other, _) = open(&FakeDisk::default(), &[]);
+    let first = block_on(build(&folder, id(10), &items())).unwrap();
+    let (other, _) = open(&SimDisk::new(), &[]);
     other.publish(&manifest(id(10), &[&first]));
 }

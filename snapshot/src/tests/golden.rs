@@ -71,7 +71,7 @@ fn readers_still_read_version_2() {
             group.flush();
             std::fs::write(
                 &path,
-                group.disk.bytes(&group.loader.folder.path(group.manifest().runs[0][0].name)),
+                group.disk.bytes(&group.loader.folder.path(group.manifest().runs[0][0].name)).unwrap(),
             )
             .unwrap();
         }

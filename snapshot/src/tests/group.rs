@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
+use testkit::disk::{SimDisk, block_on};
+
 use super::{GROUP, id, open, spec};
-use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     Attempts, CheckEntry, Flush, Load, Loader, Maintenance, NotYet, OpenMode, Pager, RangeTombstones,
     RestoreError, Saved, SnapshotError, Store,
@@ -15,8 +16,8 @@ const CHECK: CheckEntry =
     |_key, value| if value == REFUSED { Err(RestoreError::new("refused")) } else { Ok(()) };
 
 pub struct Group {
-    pub disk: FakeDisk,
-    pub loader: Loader<FakeDisk>,
+    pub disk: SimDisk,
+    pub loader: Loader<SimDisk>,
     pub store: Store,
     /// The last entry.
     pub index: u64,
@@ -31,7 +32,7 @@ pub struct Group {
 
 impl Group {
     pub fn new(rows_bytes: u64, cache_bytes: u64) -> Group {
-        let disk = FakeDisk::default();
+        let disk = SimDisk::new();
         let loader = Loader::new(open(&disk, &[]).0, Pager::Simulated, cache_bytes);
         Group {
             disk,
@@ -46,7 +47,7 @@ impl Group {
         }
     }
 
-    pub fn begin_flush(&mut self) -> Flush<FakeDisk> {
+    pub fn begin_flush(&mut self) -> Flush<SimDisk> {
         self.index += 1;
         self.tombstones = self.store.range_tombstones().clone();
         let slot = self.loader.folder.begin_build(GROUP, id(self.index)).unwrap();
@@ -54,8 +55,9 @@ impl Group {
             .merging(Merges::BySize, self.reach)
     }
 
-    pub fn end_flush(&mut self, flush: Flush<FakeDisk>, is_kept: bool) {
-        let flushed = run(flush.run(BuildSpec { encoding: self.encoding, ..spec() }, no_rest())).unwrap();
+    pub fn end_flush(&mut self, flush: Flush<SimDisk>, is_kept: bool) {
+        let flushed =
+            block_on(flush.run(BuildSpec { encoding: self.encoding, ..spec() }, no_rest())).unwrap();
         self.store.flushed(is_kept);
         if is_kept {
             self.loader.folder.publish(&flushed.manifest);
@@ -77,7 +79,7 @@ impl Group {
         self.loader.folder.manifest(GROUP).unwrap()
     }
 
-    pub fn begin_compaction(&self, runs: std::ops::Range<usize>, file_bytes: u64) -> Compaction<FakeDisk> {
+    pub fn begin_compaction(&self, runs: std::ops::Range<usize>, file_bytes: u64) -> Compaction<SimDisk> {
         let terms = Terms {
             spec: BuildSpec { encoding: self.encoding, ..spec() },
             file_bytes,
@@ -90,14 +92,15 @@ impl Group {
     }
 
     /// Runs one step, and publishes its progress. Returns the bytes that it has written.
-    pub fn step(&mut self, compaction: &mut Compaction<FakeDisk>) -> Result<u64, FlushError> {
-        let stepped = run(compaction.begin_step().unwrap().run(&self.disk, no_rest()))?;
+    pub fn step(&mut self, compaction: &mut Compaction<SimDisk>) -> Result<u64, FlushError> {
+        let stepped = block_on(compaction.begin_step().unwrap().run(&self.disk, no_rest()))?;
         let bytes = stepped.written.map_or(0, |file| file.bytes);
         compaction.end_step(Some(stepped));
         let compacted = compaction.record(compaction.applied_to(&self.manifest()).unwrap());
         self.loader.folder.publish(&compacted.manifest);
-        self.store.follow_compaction(run(self.loader.open_new(&compacted.manifest.runs.concat(), CHECK))?);
-        run(self.loader.folder.collect())?;
+        self.store
+            .follow_compaction(block_on(self.loader.open_new(&compacted.manifest.runs.concat(), CHECK))?);
+        block_on(self.loader.folder.collect())?;
         Ok(bytes)
     }
 
@@ -111,7 +114,7 @@ impl Group {
     pub fn restart(&mut self, is_whole: bool) -> Result<Saved, SnapshotError> {
         self.loader = Loader::new(self.loader.folder.clone(), Pager::Simulated, self.cache_bytes);
         let manifest = self.loader.folder.manifest(GROUP).unwrap();
-        let files = run(self.loader.open(&manifest, CHECK, OpenMode { is_whole, rests: false }))?;
+        let files = block_on(self.loader.open(&manifest, CHECK, OpenMode { is_whole, rests: false }))?;
         self.store = if is_whole { Store::new(self.rows_bytes) } else { new_store(self.rows_bytes) };
         self.store.open(files.clone(), self.tombstones.clone());
         Ok(files)
@@ -120,7 +123,7 @@ impl Group {
     /// Loads one round.
     pub fn load(&self) -> Result<Vec<Load>, SnapshotError> {
         let loads = self.loader.cache.take_wanted();
-        run(self.loader.load(&loads))?;
+        block_on(self.loader.load(&loads))?;
         self.loader.cache.loaded(&loads);
         Ok(loads)
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use testkit::disk::{SimDisk, block_on};
 
 use super::{Items, build, id, open};
 use crate::Merge;
-use crate::tests::fake_disk::{FakeDisk, run};
 
-async fn merge_all(disk: &FakeDisk, files: &[crate::Located]) -> Items {
+async fn merge_all(disk: &SimDisk, files: &[crate::Located]) -> Items {
     let mut merge = Merge::open(disk, crate::runs_of(disk, files).await.unwrap(), b"").await.unwrap();
     let mut items = Items::new();
     while let Some(item) = merge.peek().await.unwrap() {
@@ -24,18 +24,18 @@ async fn merge_all(disk: &FakeDisk, files: &[crate::Located]) -> Items {
 
 /// `runs` newest first; each is written as a file of its own.
 fn check(runs: &[BTreeMap<Vec<u8>, Vec<u8>>]) {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
     let mut expected = BTreeMap::new();
     let mut paths = Vec::new();
     for (items, index) in runs.iter().rev().zip(1..) {
         expected.extend(items.clone());
         let items: Items = items.clone().into_iter().collect();
-        let finished = run(build(&folder, id(index), &items)).unwrap();
+        let finished = block_on(build(&folder, id(index), &items)).unwrap();
         paths.insert(0, (folder.path(finished.reference.name), finished.reference));
         drop(finished.guard); // nothing is collected here
     }
-    assert_eq!(run(merge_all(&disk, &paths)), expected.into_iter().collect::<Items>());
+    assert_eq!(block_on(merge_all(&disk, &paths)), expected.into_iter().collect::<Items>());
 }
 
 proptest! {
@@ -64,16 +64,16 @@ fn a_merge_goes_over_the_ends_of_what_is_read_at_once() {
 
 #[test]
 fn damage_in_one_of_the_runs_is_told() {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
     let items: Items =
         (0..9000_u32).map(|number| (format!("{number:06}").into_bytes(), vec![1; 300])).collect();
-    let finished = run(build(&folder, id(1), &items)).unwrap();
+    let finished = block_on(build(&folder, id(1), &items)).unwrap();
     let path = folder.path(finished.reference.name);
-    let mut bytes = disk.bytes(&path);
+    let mut bytes = disk.bytes(&path).unwrap();
     bytes[2_000_000] ^= 1;
     disk.put(&path, &bytes);
-    let failed = run(async {
+    let failed = block_on(async {
         let mut merge = Merge::open(&disk, vec![vec![(path, finished.reference)]], b"").await.unwrap();
         let mut found = 0;
         loop {

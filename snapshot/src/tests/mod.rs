@@ -6,7 +6,6 @@ mod compression;
 mod crash;
 mod damage;
 mod dead;
-mod fake_disk;
 mod files;
 mod folder;
 mod golden;
@@ -22,8 +21,9 @@ mod window;
 use std::path::Path;
 
 use raft::{EntryId, GroupId, Index, Term};
+use runtime::Disk;
+use testkit::disk::{SimDisk, block_on};
 
-use crate::tests::fake_disk::{FakeDisk, run};
 use crate::{
     BuildSpec, Builder, CheckPass, Finished, Folder, Limits, Manifest, OpenReport, Room, SortedFile,
 };
@@ -46,13 +46,19 @@ pub fn spec() -> BuildSpec {
     }
 }
 
-pub fn open(disk: &FakeDisk, live: &[Manifest]) -> (Folder<FakeDisk>, OpenReport) {
-    let (folder, report) = run(Folder::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap();
-    run(folder.collect()).unwrap();
+pub fn open(disk: &SimDisk, live: &[Manifest]) -> (Folder<SimDisk>, OpenReport) {
+    let (folder, report) =
+        block_on(Folder::open(disk.clone(), Path::new(DIR), live, Limits::default())).unwrap();
+    block_on(folder.collect()).unwrap();
     (folder, report)
 }
 
-pub async fn push(builder: &mut Builder<FakeDisk>, items: &Items) -> Result<(), crate::SnapshotError> {
+/// The names of the files in [`DIR`], sorted.
+pub fn names(disk: &SimDisk) -> Vec<String> {
+    block_on(disk.list(Path::new(DIR))).unwrap()
+}
+
+pub async fn push(builder: &mut Builder<SimDisk>, items: &Items) -> Result<(), crate::SnapshotError> {
     for (key, value) in items {
         if builder.push(key, value).expect("items are in order and within the bounds") == Room::Flush {
             builder.flush().await?;
@@ -62,7 +68,7 @@ pub async fn push(builder: &mut Builder<FakeDisk>, items: &Items) -> Result<(), 
 }
 
 pub async fn build(
-    folder: &Folder<FakeDisk>,
+    folder: &Folder<SimDisk>,
     at: EntryId,
     items: &Items,
 ) -> Result<Finished, crate::SnapshotError> {
@@ -74,10 +80,10 @@ pub async fn build(
 
 /// The bytes of a file with these items.
 pub fn file_of(items: &Items) -> Vec<u8> {
-    let disk = FakeDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) = open(&disk, &[]);
-    let finished = run(build(&folder, id(42), items)).unwrap();
-    disk.bytes(&folder.path(finished.reference.name))
+    let finished = block_on(build(&folder, id(42), items)).unwrap();
+    disk.bytes(&folder.path(finished.reference.name)).unwrap()
 }
 
 pub fn manifest(at: EntryId, runs: &[&Finished]) -> Manifest {

@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 
 use fastrand::Rng;
 use raft::Index;
+use testkit::disk::SimDisk;
 
 use super::group::{Group, cold, key};
 use crate::Encoding;
@@ -95,11 +96,7 @@ fn command(rng: &mut Rng, group: &mut Group, model: &mut Model) {
 }
 
 /// Begins a compaction of any free runs, takes a step of each, or gives one up half way.
-fn compact_some(
-    rng: &mut Rng,
-    group: &mut Group,
-    compactions: &mut Vec<crate::Compaction<super::fake_disk::FakeDisk>>,
-) {
+fn compact_some(rng: &mut Rng, group: &mut Group, compactions: &mut Vec<crate::Compaction<SimDisk>>) {
     let Some(manifest) = group.loader.folder.manifest(super::GROUP) else { return };
     compactions.retain(|compaction| {
         compaction.has_steps() && compaction.place_in(&manifest).is_some() && rng.u8(..12) > 0

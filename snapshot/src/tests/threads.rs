@@ -10,9 +10,9 @@ use std::thread;
 use loom::sync;
 
 use self::block_states::BlockStates;
-use super::fake_disk::run;
 use super::group::{Group, key};
 use crate::Encoding;
+use testkit::disk::block_on;
 
 const KEYS: u32 = 3000;
 
@@ -74,7 +74,7 @@ fn threads_read_a_checkpoint_while_its_shard_evicts_and_replaces_it() {
         assert!(group.loader.folder.has(old));
         drop(running);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
-        run(group.loader.folder.collect()).unwrap();
+        block_on(group.loader.folder.collect()).unwrap();
         assert!(!group.loader.folder.has(old));
     }
 }

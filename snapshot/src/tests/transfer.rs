@@ -1,12 +1,10 @@
 //! Files travel whole or not at all, over connections that break anywhere.
 
-use std::path::Path;
-
 use proptest::prelude::*;
 use runtime::Buffer;
+use testkit::disk::{SimDisk, SimFile, block_on};
 
-use super::{DIR, GROUP, build, id, manifest, mixed_items, open};
-use crate::tests::fake_disk::{FakeDisk, FakeFile, run};
+use super::{GROUP, build, id, manifest, mixed_items, names, open};
 use crate::transfer::{
     Begin, CHUNK_BYTES_MIN, Message, Offer, Progress, ReceiveError, Received, Receiver, Sender, Step,
     TransferId,
@@ -14,29 +12,29 @@ use crate::transfer::{
 use crate::{FileReference, Folder, SnapshotError, Use};
 
 pub struct Ends {
-    from: FakeDisk,
-    from_store: Folder<FakeDisk>,
+    from: SimDisk,
+    from_store: Folder<SimDisk>,
     reference: FileReference,
-    to: FakeDisk,
-    to_store: Folder<FakeDisk>,
+    to: SimDisk,
+    to_store: Folder<SimDisk>,
 }
 
 pub fn ends() -> Ends {
-    let (from, to) = (FakeDisk::default(), FakeDisk::default());
+    let (from, to) = (SimDisk::new(), SimDisk::new());
     let (from_store, _) = open(&from, &[]);
-    let finished = run(build(&from_store, id(42), &mixed_items())).unwrap();
+    let finished = block_on(build(&from_store, id(42), &mixed_items())).unwrap();
     from_store.publish(&manifest(id(42), &[&finished]));
     let (to_store, _) = open(&to, &[]);
     Ends { from, from_store, reference: finished.reference, to, to_store }
 }
 
 impl Ends {
-    pub fn sender(&self) -> Sender<FakeFile> {
+    pub fn sender(&self) -> Sender<SimFile> {
         let name = self.reference.name;
         let guard = self.from_store.hold(name, Use::Sending).unwrap();
         let offer =
             Offer { transfer: TransferId(9), chunk_bytes: CHUNK_BYTES_MIN, meta: b"manifest".to_vec() };
-        run(Sender::open(
+        block_on(Sender::open(
             (&self.from, &crate::Pager::Simulated),
             &self.from_store.path(name),
             guard,
@@ -46,9 +44,9 @@ impl Ends {
         .unwrap()
     }
 
-    pub fn receiver(&self, begin: Begin) -> Receiver<FakeDisk> {
+    pub fn receiver(&self, begin: Begin) -> Receiver<SimDisk> {
         let slot = self.to_store.begin_receive(begin.name.group, begin.name.id).unwrap();
-        run(Receiver::create(slot, begin)).unwrap()
+        block_on(Receiver::create(slot, begin)).unwrap()
     }
 
     pub fn chunks(&self) -> u64 {
@@ -57,8 +55,8 @@ impl Ends {
 
     /// The file at the receiver has the sender's bytes.
     pub fn check(&self, received: &Received) {
-        let sent = self.from.bytes(&self.from_store.path(self.reference.name));
-        assert!(self.to.bytes(&self.to_store.path(received.reference.name)) == sent);
+        let sent = self.from.bytes(&self.from_store.path(self.reference.name)).unwrap();
+        assert!(self.to.bytes(&self.to_store.path(received.reference.name)).unwrap() == sent);
         assert_eq!(received.sent_as, self.reference.name);
     }
 }
@@ -74,8 +72,8 @@ fn over_the_wire(message: &Message) -> Message {
 /// connection. Returns what was received in the end.
 fn connect(
     ends: &Ends,
-    sender: &mut Sender<FakeFile>,
-    receiver: &mut Option<Receiver<FakeDisk>>,
+    sender: &mut Sender<SimFile>,
+    receiver: &mut Option<Receiver<SimDisk>>,
     mut lost: impl FnMut(&mut Vec<u8>) -> bool,
 ) -> Option<Received> {
     loop {
@@ -93,7 +91,7 @@ fn connect(
                 }
             }
             Step::SendChunk => {
-                let (message, data) = run(sender.next_chunk()).unwrap().unwrap();
+                let (message, data) = block_on(sender.next_chunk()).unwrap().unwrap();
                 let Message::Chunk(header) = over_the_wire(&message) else { panic!("{message:?}") };
                 let mut data = data.bytes().to_vec();
                 if lost(&mut data) {
@@ -101,7 +99,7 @@ fn connect(
                     return None;
                 }
                 let here = receiver.as_mut().unwrap();
-                match run(here.chunk(header, &data)) {
+                match block_on(here.chunk(header, &data)) {
                     Ok(Progress::More) => {}
                     Ok(Progress::Complete) => return finish(sender, receiver),
                     Err(ReceiveError::BadChunk { .. }) => sender.receive(here.resume().unwrap()).unwrap(),
@@ -113,9 +111,9 @@ fn connect(
     }
 }
 
-fn finish(sender: &mut Sender<FakeFile>, receiver: &mut Option<Receiver<FakeDisk>>) -> Option<Received> {
+fn finish(sender: &mut Sender<SimFile>, receiver: &mut Option<Receiver<SimDisk>>) -> Option<Received> {
     let transfer = sender.transfer();
-    let received = run(receiver.take().unwrap().finish()).unwrap();
+    let received = block_on(receiver.take().unwrap().finish()).unwrap();
     sender.receive(over_the_wire(&Message::Done { transfer, ok: true, reason: String::new() })).unwrap();
     assert_eq!(sender.step(), Step::Over(Ok(())));
     Some(received)
@@ -126,12 +124,13 @@ fn a_file_arrives() {
     let ends = ends();
     let received = connect(&ends, &mut ends.sender(), &mut None, |_| false).unwrap();
     ends.check(&received);
-    assert_eq!(ends.to.names(Path::new(DIR)), ["g3-i42-t7-b0.run"]);
-    let after_crash = ends.to.after_crash(|| false);
-    assert_eq!(after_crash.names(Path::new(DIR)), ["g3-i42-t7-b0.run"], "durable once received");
+    assert_eq!(names(&ends.to), ["g3-i42-t7-b0.run"]);
+    let after_crash = ends.to.image();
+    after_crash.crash_keeping(false);
+    assert_eq!(names(&after_crash), ["g3-i42-t7-b0.run"], "durable once received");
     let path = ends.to_store.path(received.reference.name);
-    assert!(after_crash.bytes(&path) == ends.to.bytes(&path), "with all its bytes");
-    assert_eq!(run(ends.to_store.collect()).unwrap(), 0, "kept until published");
+    assert!(after_crash.bytes(&path).unwrap() == ends.to.bytes(&path).unwrap(), "with all its bytes");
+    assert_eq!(block_on(ends.to_store.collect()).unwrap(), 0, "kept until published");
 }
 
 #[test]
@@ -160,8 +159,8 @@ fn a_broken_connection_after_the_last_chunk_sends_nothing_again() {
     let Step::Send(Message::Begin(begin)) = sender.step() else { panic!() };
     let mut receiver = ends.receiver(begin);
     sender.receive(receiver.resume().unwrap()).unwrap();
-    while let Some((Message::Chunk(header), data)) = run(sender.next_chunk()).unwrap() {
-        run(receiver.chunk(header, data.bytes())).unwrap();
+    while let Some((Message::Chunk(header), data)) = block_on(sender.next_chunk()).unwrap() {
+        block_on(receiver.chunk(header, data.bytes())).unwrap();
     }
     assert_eq!(sender.step(), Step::Wait);
     assert_eq!(receiver.resume(), None);
@@ -195,24 +194,24 @@ fn chunks_behind_a_refused_one_are_ignored() {
     let mut receiver = ends.receiver(begin);
     sender.receive(receiver.resume().unwrap()).unwrap();
     let mut next = || -> (crate::transfer::ChunkHeader, Buffer) {
-        let Some((Message::Chunk(header), data)) = run(sender.next_chunk()).unwrap() else { panic!() };
+        let Some((Message::Chunk(header), data)) = block_on(sender.next_chunk()).unwrap() else { panic!() };
         (header, Buffer::copy_from(data.bytes()))
     };
     let (first, second, third) = (next(), next(), next());
-    assert_eq!(run(receiver.chunk(first.0, &first.1)).unwrap(), Progress::More);
+    assert_eq!(block_on(receiver.chunk(first.0, &first.1)).unwrap(), Progress::More);
     assert_eq!(
-        run(receiver.chunk(first.0, &first.1)).unwrap(),
+        block_on(receiver.chunk(first.0, &first.1)).unwrap(),
         Progress::More,
         "a repetition changes nothing"
     );
-    let error = run(receiver.chunk(third.0, &third.1)).unwrap_err().to_string();
+    let error = block_on(receiver.chunk(third.0, &third.1)).unwrap_err().to_string();
     assert_eq!(error, "the chunk at byte 524288 is not the next");
-    assert_eq!(run(receiver.chunk(third.0, &third.1)).unwrap(), Progress::More, "answered once");
+    assert_eq!(block_on(receiver.chunk(third.0, &third.1)).unwrap(), Progress::More, "answered once");
     assert_eq!(receiver.resume_from(), u64::from(CHUNK_BYTES_MIN));
     let wrong = crate::transfer::ChunkHeader { transfer: TransferId(8), ..second.0 };
-    assert!(run(receiver.chunk(wrong, &second.1)).is_err());
-    assert_eq!(run(receiver.chunk(second.0, &second.1)).unwrap(), Progress::More);
-    assert_eq!(run(receiver.chunk(third.0, &third.1)).unwrap(), Progress::More);
+    assert!(block_on(receiver.chunk(wrong, &second.1)).is_err());
+    assert_eq!(block_on(receiver.chunk(second.0, &second.1)).unwrap(), Progress::More);
+    assert_eq!(block_on(receiver.chunk(third.0, &third.1)).unwrap(), Progress::More);
     assert_eq!(receiver.resume_from(), 3 * u64::from(CHUNK_BYTES_MIN));
 }
 
@@ -242,17 +241,17 @@ fn a_lying_sender_is_found_out() {
     let Step::Send(Message::Begin(begin)) = sender.step() else { panic!() };
     let mut receiver = ends.receiver(begin);
     sender.receive(receiver.resume().unwrap()).unwrap();
-    while let Some((Message::Chunk(mut header), data)) = run(sender.next_chunk()).unwrap() {
+    while let Some((Message::Chunk(mut header), data)) = block_on(sender.next_chunk()).unwrap() {
         let mut data = data.bytes().to_vec();
         if header.offset > 0 {
             data[5] ^= 1;
             header.data_checksum = crc32fast::hash(&data);
         }
-        run(receiver.chunk(header, &data)).unwrap();
+        block_on(receiver.chunk(header, &data)).unwrap();
     }
-    assert!(run(receiver.finish()).unwrap_err().is_corrupt());
-    assert_eq!(run(ends.to_store.collect()).unwrap(), 1);
-    assert!(ends.to.names(Path::new(DIR)).is_empty());
+    assert!(block_on(receiver.finish()).unwrap_err().is_corrupt());
+    assert_eq!(block_on(ends.to_store.collect()).unwrap(), 1);
+    assert!(names(&ends.to).is_empty());
 }
 
 #[test]
@@ -277,7 +276,7 @@ fn the_sender_ends_and_refuses_what_it_must() {
 
     drop(sender);
     ends.from_store.forget(GROUP);
-    assert_eq!(run(ends.from_store.collect()).unwrap(), 1, "the sender's guard is gone");
+    assert_eq!(block_on(ends.from_store.collect()).unwrap(), 1, "the sender's guard is gone");
 }
 
 #[test]
@@ -288,8 +287,8 @@ fn a_crash_of_the_receiver_leaves_nothing_or_a_whole_file() {
         let ends = ends();
         let mut sender = ends.sender();
         let Step::Send(Message::Begin(begin)) = sender.step() else { panic!() };
-        ends.to.crash_after(crash);
-        let outcome: Result<(), SnapshotError> = run(async {
+        ends.to.cut_power_after(crash);
+        let outcome: Result<(), SnapshotError> = block_on(async {
             let slot = ends.to_store.begin_receive(begin.name.group, begin.name.id).unwrap();
             let mut receiver = Receiver::create(slot, begin).await?;
             sender.receive(receiver.resume().unwrap()).unwrap();
@@ -303,10 +302,11 @@ fn a_crash_of_the_receiver_leaves_nothing_or_a_whole_file() {
         });
         assert!(outcome.is_err(), "crash at {crash}");
         for kept in [false, true] {
-            let disk = ends.to.after_crash(|| kept);
-            assert!(disk.names(Path::new(DIR)).len() <= 1);
+            let disk = ends.to.image();
+            disk.crash_keeping(kept);
+            assert!(names(&disk).len() <= 1);
             let (_, report) = open(&disk, &[]);
-            assert!(report.missing.is_empty() && disk.names(Path::new(DIR)).is_empty(), "no record names it");
+            assert!(report.missing.is_empty() && names(&disk).is_empty(), "no record names it");
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
+use testkit::disk::{SimDisk, SimFile, block_on};
 
 use super::transfer::{Ends, ends};
-use crate::tests::fake_disk::{FakeDisk, FakeFile, run};
 use crate::transfer::{
     CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver, Sender, Step, TransferId,
     Window,
@@ -112,9 +112,9 @@ fn a_lost_connection_answers_nothing_any_more() {
 /// Two ends, and what is on its way between them.
 struct Net<'a> {
     ends: &'a Ends,
-    sender: Sender<FakeFile>,
+    sender: Sender<SimFile>,
     window: Window,
-    receiver: Option<Receiver<FakeDisk>>,
+    receiver: Option<Receiver<SimDisk>>,
     to_receiver: VecDeque<(Message, Vec<u8>)>,
     to_sender: VecDeque<Message>,
     chunks_sent: u64,
@@ -134,7 +134,7 @@ impl<'a> Net<'a> {
             if self.window.is_full() {
                 return false;
             }
-            let (message, data) = run(self.sender.next_chunk()).unwrap().unwrap();
+            let (message, data) = block_on(self.sender.next_chunk()).unwrap().unwrap();
             let mut data = data.bytes().to_vec();
             damage(&mut data);
             self.window.sent(&message);
@@ -160,7 +160,7 @@ impl<'a> Net<'a> {
             }
             Message::Chunk(header) => {
                 let here = self.receiver.as_mut().expect("begun");
-                match run(here.chunk(header, &data)) {
+                match block_on(here.chunk(header, &data)) {
                     Ok(Progress::More | Progress::Complete) | Err(ReceiveError::BadChunk { .. }) => {}
                     Err(error) => panic!("{error}"),
                 }
@@ -170,7 +170,7 @@ impl<'a> Net<'a> {
         match self.receiver.as_ref().unwrap().resume() {
             Some(answer) => self.to_sender.push_back(answer),
             None => {
-                let received = run(self.receiver.take().unwrap().finish()).unwrap();
+                let received = block_on(self.receiver.take().unwrap().finish()).unwrap();
                 self.ends.check(&received);
                 let transfer = self.sender.transfer();
                 self.to_sender.push_back(Message::Done { transfer, ok: true, reason: String::new() });

@@ -6,14 +6,12 @@
 //!
 //! - [`targets`]: the targets, and [`TARGETS`], the list of them.
 //! - [`feed`], [`patches`]: from the fuzzer's bytes to values and to damaged files.
-//! - [`disk`]: files in memory.
 //! - [`campaign`]: builds and runs the fuzzer.
 //!
 //! Inputs get past checksums because the target recomputes them, or `fuzzing::repair` does for logs and
 //! snapshots. A kept corpus has at most 50 files and 48 KiB.
 
 pub mod campaign;
-pub mod disk;
 pub mod feed;
 pub mod patches;
 pub mod targets;

@@ -11,7 +11,7 @@ pub(super) type Module = Vec<String>;
 pub(super) type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 /// Files and folders that only tests compile, beside those with "tests" in their names.
-const OF_TESTS: [&str; 4] = ["fixtures.rs", "test_keys.rs", "fake_disk.rs", "forming/simulation/"];
+const OF_TESTS: [&str; 3] = ["fixtures.rs", "test_keys.rs", "forming/simulation/"];
 
 /// The imports in the product code of the package in `folder`. A name that `lib.rs` passes on counts for its own module.
 pub(super) fn imports_of(folder: &str) -> Imports {

@@ -11,10 +11,11 @@ use raftlog::fuzzing::{batch_again, repair, segment_header_again};
 use raftlog::{Log, Options, Recovered, RecoveredGroup};
 use ringraft::fuzzing::{Apps, open_shard, protocol};
 use ringraft::kv::{Kv, SLOT_COUNT};
+use runtime::Disk;
 use snapshot::{BuildSpec, Builder, Folder, Limits, Manifest};
+use testkit::disk::{SimDisk, block_on};
 
 use super::core::settings;
-use crate::disk::{MemoryDisk, block_on};
 use crate::feed::Feed;
 use crate::patches::{self, overwrite};
 
@@ -44,18 +45,18 @@ fn log_dir() -> PathBuf {
 fn base() -> &'static [(PathBuf, Vec<u8>)] {
     static BASE: OnceLock<Vec<(PathBuf, Vec<u8>)>> = OnceLock::new();
     BASE.get_or_init(|| {
-        let disk = MemoryDisk::default();
+        let disk = SimDisk::new();
         let mut next = [1; 3];
         for life in 0..2 {
             live(&disk, life, &mut next);
         }
-        let files = disk.files();
-        files.into_iter().filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)).collect()
+        let files = disk.paths().into_iter().filter_map(|path| disk.bytes(&path).map(|bytes| (path, bytes)));
+        files.filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)).collect()
     })
 }
 
 /// One life of the log: entries of two groups, states, and in the first a snapshot.
-fn live(disk: &MemoryDisk, life: u64, next: &mut [u64; 3]) {
+fn live(disk: &SimDisk, life: u64, next: &mut [u64; 3]) {
     let (mut log, _) = block_on(Log::open(disk.clone(), &log_dir(), options(life))).expect("a sound log");
     for turn in 0..8 {
         for group in [1, 2] {
@@ -82,7 +83,7 @@ fn live(disk: &MemoryDisk, life: u64, next: &mut [u64; 3]) {
     }
 }
 
-fn append(log: &mut Log<MemoryDisk>, group: GroupId, term: u64, next: &mut u64, command_bytes: usize) {
+fn append(log: &mut Log<SimDisk>, group: GroupId, term: u64, next: &mut u64, command_bytes: usize) {
     let config = Config::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).encode();
     let membership = *next == 6;
     let command = if membership { config } else { vec![b'c'; command_bytes] };
@@ -95,7 +96,7 @@ fn append(log: &mut Log<MemoryDisk>, group: GroupId, term: u64, next: &mut u64, 
 }
 
 /// Builds the snapshot file of group 1 and gives the manifest that names it.
-fn snapshot(disk: &MemoryDisk, id: EntryId) -> Vec<u8> {
+fn snapshot(disk: &SimDisk, id: EntryId) -> Vec<u8> {
     let dir = Path::new(DIR).join("snapshots");
     let membership = Config::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).encode();
     let (folder, _) = block_on(Folder::open(disk.clone(), &dir, &[], Limits::default())).expect("it opens");
@@ -124,8 +125,10 @@ pub fn recovery(data: &[u8]) {
     for (path, file) in paths.iter().zip(&mut files).filter(|_| repaired) {
         if path.starts_with(log_dir()) { repair(file) } else { snapshot::fuzzing::repair(file) }
     }
-    let image: Vec<(PathBuf, Vec<u8>)> = paths.into_iter().zip(files).collect();
-    let disk = MemoryDisk::with(image.clone());
+    let image = SimDisk::new();
+    block_on(image.create_dir(Path::new(DIR))).expect("no disk fails");
+    paths.iter().zip(&files).for_each(|(path, file)| image.put(path, file));
+    let disk = image.image();
     if let Ok((log, recovered)) = block_on(Log::open(disk.clone(), &log_dir(), options(2))) {
         assert_readable(&log, &recovered);
         drop(log);
@@ -139,11 +142,10 @@ pub fn recovery(data: &[u8]) {
             Err(error) => panic!("it was opened once, and now: {error}"),
         }
     }
-    let disk = MemoryDisk::with(image);
     let settings = settings(true, false);
     let apps: Apps = std::sync::Arc::new(|_| Box::new(Kv::new(0..SLOT_COUNT)));
     if let Ok(mut replicas) =
-        block_on(open_shard(&disk, Path::new(DIR), options(2), &settings, (apps, protocol().setup)))
+        block_on(open_shard(&image, Path::new(DIR), options(2), &settings, (apps, protocol().setup)))
     {
         for replica in &mut replicas {
             replica.tick(Time(60_000_000));
@@ -169,7 +171,7 @@ fn assert_alike(first: &[RecoveredGroup], again: &[RecoveredGroup]) {
 }
 
 /// Every entry is there or known to be damaged.
-fn assert_readable(log: &Log<MemoryDisk>, recovered: &Recovered) {
+fn assert_readable(log: &Log<SimDisk>, recovered: &Recovered) {
     for group in &recovered.groups {
         let mut next = group.compacted.index.next();
         while next <= group.last {

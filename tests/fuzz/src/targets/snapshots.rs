@@ -13,8 +13,8 @@ use snapshot::{
     BuildSpec, Builder, FileReader, FileReference, FileStream, Finished, Folder, Limits, Manifest, Room,
     SnapshotName,
 };
+use testkit::disk::{SimDisk, SimFile, block_on};
 
-use crate::disk::{MemoryDisk, block_on};
 use crate::feed::Feed;
 use crate::patches::{self, overwrite};
 
@@ -53,7 +53,7 @@ pub fn build(items: &Items) -> (Vec<u8>, FileReference) {
 }
 
 fn build_as(items: &Items, encoding: Encoding) -> (Vec<u8>, FileReference) {
-    let disk = MemoryDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) =
         block_on(Folder::open(disk.clone(), Path::new(DIR), &[], Limits::default())).expect("it opens");
     let slot = folder.begin_build(GROUP, ID).expect("nothing else is built");
@@ -65,9 +65,7 @@ fn build_as(items: &Items, encoding: Encoding) -> (Vec<u8>, FileReference) {
         }
     }
     let Finished { reference, .. } = block_on(builder.finish()).expect("it is written");
-    let path = folder.path(reference.name);
-    let (_, bytes) = disk.files().into_iter().find(|(found, _)| *found == path).expect("it is there");
-    (bytes, reference)
+    (disk.bytes(&folder.path(reference.name)).expect("it is there"), reference)
 }
 
 /// An empty file, a small one, one of several blocks, one with equal keys. Then files of version 2, two of them with key blocks.
@@ -102,7 +100,8 @@ pub fn file(data: &[u8]) {
     }
     let [bytes] = files;
     let path = PathBuf::from(DIR).join("file");
-    let disk = MemoryDisk::with([(path.clone(), bytes.clone())]);
+    let disk = SimDisk::new();
+    disk.put(&path, &bytes);
     let in_place = FileReader::open(bytes, &path);
     let on_demand = block_on(FileStream::open(&disk, &path));
     assert_eq!(in_place.is_ok(), on_demand.is_ok(), "both readers open it");
@@ -133,7 +132,7 @@ pub fn file(data: &[u8]) {
 }
 
 /// Feeds a machine as a start does.
-fn restore(run: FileStream<crate::disk::MemoryFile>, sound: bool, items: &Items) {
+fn restore(run: FileStream<SimFile>, sound: bool, items: &Items) {
     let mut kv = Kv::new(0..16_384);
     let Ok(mut scan) = block_on(run.scan()) else { return assert!(!sound) };
     let mut found = 0;

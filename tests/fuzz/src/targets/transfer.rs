@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 
 use snapshot::transfer::{Begin, ChunkHeader, DecodeError, Message, Progress, Receiver, TransferId};
 use snapshot::{FileReference, Folder, Limits};
+use testkit::disk::{SimDisk, block_on};
 
 use super::snapshots::{build, kv_items};
-use crate::disk::{MemoryDisk, block_on};
 use crate::feed::{Feed, parts};
 use crate::patches;
 
@@ -28,10 +28,10 @@ pub fn transfer(data: &[u8]) {
     if repaired {
         snapshot::fuzzing::repair(&mut file);
     }
-    let disk = MemoryDisk::default();
+    let disk = SimDisk::new();
     let (folder, _) =
         block_on(Folder::open(disk, Path::new("/snapshots"), &[], Limits::default())).expect("it opens");
-    let mut receiver: Option<Receiver<MemoryDisk>> = None;
+    let mut receiver: Option<Receiver<SimDisk>> = None;
     for bytes in messages {
         let mut bytes = bytes.to_vec();
         if repaired && bytes.len() >= 16 {
@@ -58,11 +58,11 @@ fn assert_again(message: &Message, bytes: &[u8]) {
 }
 
 fn take(
-    folder: &Folder<MemoryDisk>,
-    receiver: Option<Receiver<MemoryDisk>>,
+    folder: &Folder<SimDisk>,
+    receiver: Option<Receiver<SimDisk>>,
     message: Message,
     file: &[u8],
-) -> Option<Receiver<MemoryDisk>> {
+) -> Option<Receiver<SimDisk>> {
     match (message, receiver) {
         (Message::Begin(begin), receiver) => {
             if let Some(mut receiver) = receiver

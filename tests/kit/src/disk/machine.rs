@@ -360,6 +360,19 @@ impl Machine {
         self.inodes[&inode].seen.len() as u64
     }
 
+    /// Makes all completed changes durable, or drops those that are not. Operations in flight are lost.
+    pub(super) fn decide_unsynced(&mut self, keeps_all: bool) {
+        self.pending.clear();
+        for inode in self.inodes.values_mut() {
+            let count = inode.unsynced.len();
+            if keeps_all { inode.settle(count) } else { inode.drop_first(count) }
+        }
+        self.unsynced_names.clear();
+        if keeps_all {
+            self.safe_names.clone_from(&self.names);
+        }
+    }
+
     pub(super) fn crash(&mut self, rng: &mut fastrand::Rng) {
         for (_, pending) in std::mem::take(&mut self.pending) {
             let landed = matches!(pending.result, Some(None));

@@ -93,6 +93,12 @@ impl SimDisk {
         self.machine.borrow_mut().crash(&mut fastrand::Rng::with_seed(seed));
     }
 
+    /// Power failure and restart at an extreme: of the completed changes that are not durable, all survive or none.
+    pub fn crash_keeping(&self, keeps_all: bool) {
+        self.machine.borrow_mut().decide_unsynced(keeps_all);
+        self.crash(0);
+    }
+
     /// While on, `write_durable` and `sync` wait for [`SimDisk::release`].
     pub fn hold(&self, on: bool) {
         self.machine.borrow_mut().hold = on;
