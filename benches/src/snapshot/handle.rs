@@ -8,16 +8,12 @@
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context as Task, Poll, Wake, Waker};
-use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use raft::GroupId;
 use ringraft::kv::{Command, List};
-use ringraft::{Engine, Group};
+use ringraft::{Engine, Group, wait};
 use testkit::poll;
 use testkit::process::free_ports;
 
@@ -67,11 +63,11 @@ impl Ours {
                 numbers.iter().map(|number| (key(*number), value(*number, overwrites))).collect();
             let args: Vec<&[u8]> = pairs.iter().flat_map(|(key, value)| [&key[..], &value[..]]).collect();
             if commands.len() == COMMANDS_IN_FLIGHT {
-                commands.pop_front().map_or(Ok(Vec::new()), block_on)?;
+                commands.pop_front().map_or(Ok(Vec::new()), wait)?;
             }
             commands.push_back(self.group.propose(Command::MSet { pairs: List::slice(&args) }.to_vec()));
         }
-        commands.into_iter().try_for_each(|command| block_on(command).map(drop))?;
+        commands.into_iter().try_for_each(|command| wait(command).map(drop))?;
         Ok(())
     }
 
@@ -158,7 +154,7 @@ fn take<E>(number: u32, query: impl Future<Output = Result<Vec<u8>, E>>) -> anyh
 where
     E: std::error::Error + Send + Sync + 'static,
 {
-    let answer = block_on(query)?;
+    let answer = wait(query)?;
     check(number, overwrites(number), bulk(&answer).map(stamp_of))
 }
 
@@ -170,7 +166,7 @@ fn take_all<E>(
 where
     E: std::error::Error + Send + Sync + 'static,
 {
-    let answer = block_on(query)?;
+    let answer = wait(query)?;
     check_all(keys, values(&answer).map(|value| Some(stamp_of(value))))
 }
 
@@ -201,32 +197,6 @@ fn split_bulk(reply: &[u8]) -> Option<(&[u8], &[u8])> {
 /// The bytes of a bulk reply.
 fn bulk(reply: &[u8]) -> Option<&[u8]> {
     split_bulk(reply).map(|(value, _)| value)
-}
-
-/// Wakes a thread that waits for a future.
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-thread_local! {
-    static WAKER: Waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-}
-
-/// Waits for a future on this thread.
-fn block_on<F: Future>(future: F) -> F::Output {
-    let mut future = pin!(future);
-    WAKER.with(|waker| {
-        loop {
-            match future.as_mut().poll(&mut Task::from_waker(waker)) {
-                Poll::Ready(output) => return output,
-                Poll::Pending => std::thread::park(),
-            }
-        }
-    })
 }
 
 pub(super) fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Vec<String>> {

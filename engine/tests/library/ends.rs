@@ -1,16 +1,11 @@
 //! What callers of the library are told when an engine ends, and when they ask for much at one moment.
 
-use std::future::Future;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
 use std::time::Duration;
 
 use ringraft::{
     AddMemberError, Applied, Engine, EntryId, Fatal, Frozen, Group, GroupId, LocalCluster, MembersError,
     Progress, ProposeError, QueryError, RemoveMemberError, RestoreError, SaveSink, Simple, SimpleMachine,
-    StateMachine, TransferError,
+    StateMachine, TransferError, wait,
 };
 
 #[derive(Default)]
@@ -44,26 +39,6 @@ fn cluster(nodes: u16) -> LocalCluster {
 
 fn number(reply: &[u8]) -> u64 {
     u64::from_le_bytes(reply.try_into().unwrap())
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// What a future comes to.
-fn wait<T>(future: impl Future<Output = T>) -> T {
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut future = pin!(future);
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(result) => return result,
-            Poll::Pending => std::thread::park_timeout(Duration::from_secs(1)),
-        }
-    }
 }
 
 fn assert_is_dead(group: &Group) {

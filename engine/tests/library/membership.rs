@@ -1,12 +1,8 @@
 //! Members added and removed through the library: a node that comes late is brought up by snapshots, votes, survives a
 //! restart, and replaces another.
 
-use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use ringraft::{
@@ -121,25 +117,6 @@ fn is_settled(engine: &Engine) -> bool {
     engine.status().groups_settled == GROUPS + 1
 }
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(value) => return value,
-            Poll::Pending => std::thread::park(),
-        }
-    }
-}
-
 #[test]
 fn a_late_node_is_brought_up_by_snapshots_and_takes_the_place_of_another() {
     let nodes = Nodes::new(4);
@@ -160,10 +137,10 @@ fn a_late_node_is_brought_up_by_snapshots_and_takes_the_place_of_another() {
     wait("all groups are settled", || engines.iter().flatten().all(is_settled));
     let refused = first.add_member_blocking(4, nodes.address(4));
     assert_eq!(refused, Err(AddMemberError::AlreadyMember(NodeId(4))));
-    let refused = block_on(first.add_member(9, nodes.address(2)));
+    let refused = ringraft::wait(first.add_member(9, nodes.address(2)));
     assert_eq!(refused, Err(AddMemberError::AddressTaken));
     assert_eq!(
-        block_on(first.add_member(0, nodes.address(2))),
+        ringraft::wait(first.add_member(0, nodes.address(2))),
         Err(AddMemberError::Impossible),
         "ids begin at 1"
     );
@@ -181,7 +158,7 @@ fn a_late_node_is_brought_up_by_snapshots_and_takes_the_place_of_another() {
     assert_eq!(fourth.transfer_leader_blocking(GroupId(99), 4), Err(TransferError::NoSuchGroup(GroupId(99))));
     assert_eq!(first.transfer_leader_blocking(GroupId(1), 9), Err(TransferError::NotAVoter(NodeId(9))));
     wait("node 4 leads group 1", || {
-        let begun = block_on(first.transfer_leader(GroupId(1), 4));
+        let begun = ringraft::wait(first.transfer_leader(GroupId(1), 4));
         assert!(matches!(begun, Ok(()) | Err(TransferError::Unavailable)), "{begun:?}");
         first.leader(GroupId(1)) == Some(NodeId(4))
     });
@@ -189,7 +166,7 @@ fn a_late_node_is_brought_up_by_snapshots_and_takes_the_place_of_another() {
     // It comes back with the configuration that it got with its snapshot.
     drop(engines[3].take());
     engines[3] = Some(nodes.start(4));
-    assert_eq!(block_on(engines[1].as_ref().unwrap().remove_member(1)), Ok(()));
+    assert_eq!(ringraft::wait(engines[1].as_ref().unwrap().remove_member(1)), Ok(()));
     let second = engines[1].as_ref().unwrap();
     let rest = [2, 3, 4].map(|node| (node, MemberState::Active)).to_vec();
     wait("node 1 is gone", || states(second) == rest);

@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use ringraft::kv::{Command, Condition, key_slot};
-use ringraft::{Engine, GroupId, RegroupError};
+use ringraft::{Engine, GroupId, RegroupError, wait};
 use testkit::poll;
 use testkit::process::{data_dir, free_ports};
-
-use super::membership::block_on;
 
 #[test]
 fn a_program_splits_and_merges_and_finds_its_keys_by_new_handles() {
@@ -21,14 +19,14 @@ fn a_program_splits_and_merges_and_finds_its_keys_by_new_handles() {
     until(&|| group().propose_blocking(set(b"1")).is_ok());
     let old = group();
 
-    until(&|| block_on(engine.split_group(8000)).is_ok());
+    until(&|| wait(engine.split_group(8000)).is_ok());
     until(&|| engine.ranges() == [(GroupId(1), 0..8000), (GroupId(2), 8000..16384)]);
     assert!(old.propose_blocking(set(b"2")).is_err());
     assert_eq!(group().query_blocking(get.clone()).unwrap(), b"$1\r\n1\r\n");
-    assert_eq!(block_on(engine.merge_groups(GroupId(2), GroupId(7))), Err(RegroupError::NoBoundary));
-    assert_eq!(block_on(engine.split_group(0)), Err(RegroupError::NoBoundary));
+    assert_eq!(wait(engine.merge_groups(GroupId(2), GroupId(7))), Err(RegroupError::NoBoundary));
+    assert_eq!(wait(engine.split_group(0)), Err(RegroupError::NoBoundary));
 
-    block_on(engine.merge_groups(GroupId(1), GroupId(2))).unwrap();
+    wait(engine.merge_groups(GroupId(1), GroupId(2))).unwrap();
     until(&|| engine.group(1).is_none() && engine.leader(GroupId(1)).is_none());
     assert_eq!(group().query_blocking(get).unwrap(), b"$1\r\n1\r\n");
 }

@@ -1,14 +1,11 @@
 //! States are saved, the log stays short, and who missed too much of it gets a snapshot.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use ringraft::{
@@ -162,7 +159,7 @@ impl Cluster {
                 };
                 let answers: Vec<_> = some.iter().map(propose).collect();
                 for (write, answer) in some.iter().zip(answers) {
-                    if block_on(answer).is_err() {
+                    if ringraft::wait(answer).is_err() {
                         failed.push(*write); // to write the same value twice does no harm
                     }
                 }
@@ -254,25 +251,6 @@ fn directory_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     // A file that goes while we look takes nothing any more.
     entries.map(|entry| entry.unwrap().metadata().map_or(0, |metadata| metadata.len())).sum()
-}
-
-/// Runs a future on this thread.
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    struct Unpark(Thread);
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut context = Context::from_waker(&waker);
-    let mut future = std::pin::pin!(future);
-    loop {
-        match future.as_mut().poll(&mut context) {
-            Poll::Ready(value) => return value,
-            Poll::Pending => std::thread::park(),
-        }
-    }
 }
 
 const ROUND_BYTES: u64 = KEYS as u64 * GROUPS as u64 * VALUE_BYTES as u64;
