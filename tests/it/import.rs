@@ -190,11 +190,9 @@ fn an_append_only_directory_is_imported_with_its_later_writes() {
         let sound = std::fs::read(&changes).expect("Redis has written it");
         let with = |more: &str| {
             let mut bytes = sound.clone();
-            for words in more.split_terminator(';').map(|line| line.split_whitespace().collect::<Vec<_>>()) {
-                bytes.extend(format!("*{}\r\n", words.len()).bytes());
-                bytes.extend(
-                    words.iter().flat_map(|word| format!("${}\r\n{word}\r\n", word.len()).into_bytes()),
-                );
+            for line in more.split_terminator(';') {
+                let words = Vec::from_iter(line.split_whitespace().map(str::as_bytes));
+                bytes.extend(testkit::client::encode(&words));
             }
             std::fs::write(&changes, [&bytes[..], b"*2\r\n$3\r\nDE"].concat())
                 .expect("the directory is ours");

@@ -41,15 +41,7 @@ fn start(dir: &Path, peer: SocketAddr, client: SocketAddr) -> (Engine, TcpStream
 
 /// Sends commands at once and compares the replies, byte for byte.
 fn expect(socket: &mut TcpStream, exchanges: &[(Vec<&[u8]>, Vec<u8>)]) {
-    let mut out = Vec::new();
-    for (command, _) in exchanges {
-        out.extend(format!("*{}\r\n", command.len()).bytes());
-        for argument in command {
-            out.extend(format!("${}\r\n", argument.len()).bytes());
-            out.extend_from_slice(argument);
-            out.extend_from_slice(b"\r\n");
-        }
-    }
+    let out = Vec::from_iter(exchanges.iter().flat_map(|(command, _)| testkit::client::encode(command)));
     socket.write_all(&out).unwrap();
     for (command, reply) in exchanges {
         let mut found = vec![0; reply.len()];

@@ -96,13 +96,7 @@ fn all(input: &[u8], limits: &Limits) -> Vec<Answer> {
 /// A command as clients write it.
 #[must_use]
 pub fn command<T: AsRef<[u8]>>(args: &[T]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args.iter().map(AsRef::as_ref) {
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
-    }
-    out
+    testkit::client::encode(&Vec::from_iter(args.iter().map(AsRef::as_ref)))
 }
 
 fn again(args: &[Vec<u8>], limits: &Limits) {
