@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use net::slot::key_slot;
 use testkit::client::{Client, Value, encode};
 
 /// Keys of the plain route: `key:000000000000` and so on, as `redis-benchmark -r` makes them.
@@ -67,7 +68,7 @@ fn tags() -> Vec<String> {
             .flat_map(|word| LETTERS.iter().map(move |letter| format!("{word}{}", char::from(*letter))))
             .collect();
         for word in &words {
-            let tag = &mut tags[usize::from(crc16(word.as_bytes())) % SLOTS];
+            let tag = &mut tags[usize::from(key_slot(word.as_bytes()))];
             if tag.is_empty() {
                 tag.clone_from(word);
                 missing -= 1;
@@ -75,16 +76,6 @@ fn tags() -> Vec<String> {
         }
     }
     tags
-}
-
-/// CRC-16/XMODEM, which maps keys to slots.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            let shifted = crc << 1;
-            if crc & 0x8000 == 0 { shifted } else { shifted ^ 0x1021 }
-        })
-    })
 }
 
 /// Sends a command for every key, many at once, and hands each reply to `look`.
@@ -158,10 +149,7 @@ mod tests {
         let tags = tags();
         assert_eq!(tags[..5], ["06S", "Qi", "5L5", "4Iu", "4gY"], "as it uses them");
         assert_eq!(tags[80], "avs", "small letters come before capitals");
-        assert!(
-            tags.iter().enumerate().all(|(slot, tag)| usize::from(crc16(tag.as_bytes())) % SLOTS == slot)
-        );
-        assert_eq!(crc16(b"123456789"), 0x31c3, "the check value of CRC-16/XMODEM");
+        assert!(tags.iter().enumerate().all(|(slot, tag)| usize::from(key_slot(tag.as_bytes())) == slot));
         assert_eq!(keys(Route::Cluster).len(), SLOTS * 16);
     }
 }

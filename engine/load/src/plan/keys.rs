@@ -1,5 +1,7 @@
 //! Keys: their names, their hash slots, and how often each is used.
 
+use crc::{CRC_16_XMODEM, Crc, Table};
+
 use super::encode;
 
 /// The most keys, as a key is a prefix and twelve digits.
@@ -29,28 +31,8 @@ pub fn slot(key: &[u8]) -> u16 {
 }
 
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        let [high, low] = [crc >> 8, crc << 8];
-        low ^ CRC16[usize::from((high ^ u16::from(*byte)) & 0xff)]
-    })
-}
-
-const CRC16: [u16; 256] = crc16_table();
-
-const fn crc16_table() -> [u16; 256] {
-    let mut table = [0; 256];
-    let mut byte: u16 = 0;
-    while byte < 256 {
-        let mut crc = byte << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-            bit += 1;
-        }
-        table[byte as usize] = crc;
-        byte += 1;
-    }
-    table
+    static CRC16: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
+    CRC16.checksum(bytes)
 }
 
 /// How often each key is used.

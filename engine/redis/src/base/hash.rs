@@ -147,6 +147,7 @@ pub fn key_hash(key: &[u8]) -> u32 {
 }
 
 /// SipHash-1-3 of `bytes` under the zero key.
+// It is written out because `siphasher` takes more instructions for keys of whole words.
 pub fn sip13(bytes: &[u8]) -> u64 {
     // The constants of the algorithm: "somepseudorandomlygeneratedbytes".
     let mut v =
