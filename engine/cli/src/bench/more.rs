@@ -21,7 +21,7 @@ pub(crate) struct MoreArgs {
     #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, conflicts_with = "verify")]
     value_max: Option<u64>,
     /// The part of each value that compression can remove; implies --random-values [default: 0]
-    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100), conflicts_with = "verify")]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent, conflicts_with = "verify")]
     compressible: Option<u8>,
     /// With --ycsb: other shares of read, update, insert, scan and read-modify-write, such as read=80,scan=20
     #[arg(long, value_name = "NAME=N,...", requires = "ycsb", conflicts_with_all = ["reads", "verify", "command"])]
@@ -101,5 +101,19 @@ impl MoreArgs {
         let mix = |all: u64, part: u64| (all ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         workload.seed = workload.seed.wrapping_add(prefix.chain([self.first_key, run.into()]).fold(0, mix));
         workload
+    }
+}
+
+fn parse_percent(text: &str) -> Result<u8, &'static str> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100, such as 50")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_percentage_may_have_its_sign() {
+        let parsed = ["50", "100%", "0.5", "101"].map(|text| super::parse_percent(text).ok());
+        assert_eq!(parsed, [Some(50), Some(100), None, None]);
     }
 }

@@ -85,13 +85,19 @@ pub(super) fn merge(args: &BenchArgs, paths: &[PathBuf]) -> Result<(), Failure> 
     let mut side = Measured::new(first.server.clone(), first.profile.clone(), findings);
     if together < OVERLAP_MIN * whole {
         side.warnings.push(format!(
-            "APART: the parts ran together for only {together:.1} of {whole:.1} s, or their machines' clocks differ"
+            "APART: the parts ran together for only {:.0} % of {whole:.1} s, or their machines' clocks differ", (100.0 * together / whole).floor()
         ));
     }
     for (part, path) in
         parts.iter().zip(paths).filter(|(part, _)| part.profile.version != first.profile.version)
     {
         side.warnings.push(format!("OTHER SERVER in {}: {}", path.display(), part.profile.sentence()));
+    }
+    for (part, path) in parts.iter().zip(paths) {
+        let others =
+            part.setting.load.iter().filter(|fact| fact.0 == "values" && !first.setting.load.contains(fact));
+        side.warnings
+            .extend(others.map(|(_, values)| format!("OTHER VALUES in {}: {values}", path.display())));
     }
     let mut load = vec![("parts".to_owned(), format!("{}, each with the following load", parts.len()))];
     load.extend(joined(paths, &Vec::from_iter(parts.iter().map(|part| &part.setting.load[..]))));

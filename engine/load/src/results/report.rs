@@ -232,7 +232,10 @@ impl Report {
         });
         let gave_up = self.gave_up.as_ref().map(|why| format!("GIVEN UP: {why}"));
         let wrong = self.verified.as_ref().filter(|verified| !verified.clean).map(Verified::sentence);
-        [wrong, errors, saturated, gave_up].into_iter().flatten().collect()
+        let moved = (self.errors.contains_key("MOVED") && self.redirects == 0).then(|| {
+            "REDIRECTED: the servers answer MOVED, which only a run with --cluster follows".to_owned()
+        });
+        [wrong, errors, moved, saturated, gave_up].into_iter().flatten().collect()
     }
 
     fn summary(&self) -> String {
