@@ -131,7 +131,7 @@ impl Counts {
             return slots.map(|slot| self.slot_len(slot)).sum();
         }
         let lens = self.databases[0].slot_lens.0.get(start / SLOTS).and_then(Option::as_ref);
-        lens.map_or(0, |lens| lens.iter().fold(0, |sum: usize, len| sum.wrapping_add(*len as usize)))
+        lens.map_or(0, |lens| lens.iter().fold(0, |sum: u32, len| sum.wrapping_add(*len)) as usize)
     }
 
     /// Counts a key that was created or deleted.

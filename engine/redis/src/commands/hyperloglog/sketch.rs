@@ -1,5 +1,6 @@
 //! A HyperLogLog in Redis's string format: a header, and 16,384 registers as six bits each (dense) or as runs (sparse).
 
+use std::cell::RefCell;
 use std::ops::Range;
 
 const INDEX_BITS: u32 = 14;
@@ -23,6 +24,14 @@ const CORRUPTED: &str = "INVALIDOBJ Corrupted HLL object detected";
 
 /// A sparse sketch of no element.
 const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff";
+
+/// The number of dense sketches whose counts a thread remembers.
+const REMEMBERED: usize = 1024;
+
+thread_local! {
+    /// Counts, each with the hash of its registers. Hashing them takes a tenth of the time of counting.
+    static COUNTS: RefCell<Vec<Option<(u128, i64)>>> = RefCell::new(vec![None; REMEMBERED]);
+}
 
 /// The register that an element falls into, and the value that it asks for.
 pub(super) fn place(element: &[u8]) -> (usize, u8) {
@@ -69,7 +78,8 @@ impl<'a> Sketch<'a> {
 
     /// The runs of a sparse sketch, one for each opcode.
     pub(super) fn runs(self) -> Result<Vec<Run>, &'static str> {
-        let (mut rest, mut runs, mut left) = (&self.0[HEADER_BYTES..], Vec::new(), REGISTERS);
+        let (mut rest, mut runs, mut left) =
+            (&self.0[HEADER_BYTES..], Vec::with_capacity(self.0.len().min(REGISTERS)), REGISTERS);
         while let Some(&head) = rest.split_off_first() {
             let (rank, more) = match head {
                 0..0x40 => (0, usize::from(head)),
@@ -99,15 +109,23 @@ impl<'a> Sketch<'a> {
         if let Ok(cached) = self.cache().try_into() {
             return Ok(cached);
         }
-        let mut histogram = [0; 64];
         if self.is_dense() {
-            histogram = histogram_of(self.dense_registers());
-        } else {
-            for Run { rank, len } in self.runs()? {
-                histogram[usize::from(rank)] += u32::try_from(len).expect("at most all registers");
-            }
+            return Ok(self.dense_count());
+        }
+        let mut histogram = [0; 64];
+        for Run { rank, len } in self.runs()? {
+            histogram[usize::from(rank)] += u32::try_from(len).expect("at most all registers");
         }
         Ok(estimate_by(&histogram))
+    }
+
+    fn dense_count(self) -> i64 {
+        let hash = xxhash_rust::xxh3::xxh3_128(&self.0[HEADER_BYTES..]);
+        COUNTS.with_borrow_mut(|counts| {
+            let known = &mut counts[usize::try_from(hash % REMEMBERED as u128).expect("a remainder")];
+            known.take_if(|(other, _)| *other != hash);
+            known.get_or_insert_with(|| (hash, estimate_by(&histogram_of(self.dense_registers())))).1
+        })
     }
 
     /// Raises each of `registers` to its value here.
@@ -263,6 +281,19 @@ mod tests {
         for body in [&b""[..], b"\x7f", b"\x7f\xfe", b"\x7f\xff\x80", b"\x7f\xfe\x81"] {
             let string = [&EMPTY[..HEADER_BYTES], body].concat();
             assert_eq!(Sketch::open(Some(&string)).unwrap().merge_into(&mut [0; REGISTERS]), Err(CORRUPTED));
+        }
+    }
+
+    #[test]
+    fn a_remembered_count_is_that_of_the_same_registers() {
+        let mut string = Sketch(EMPTY).with(&[0; REGISTERS], false);
+        let mut before = 0;
+        for index in 0..REMEMBERED / 4 {
+            let (offset, bytes) = Sketch(&string).patch((index, 1)).unwrap();
+            string[offset..][..3].copy_from_slice(&bytes);
+            let [count, again] = [(); 2].map(|()| Sketch(&string).count().unwrap());
+            assert!(count == again && (1..=2).contains(&(count - before)), "{before}, {count}, {again}");
+            before = count;
         }
     }
 }

@@ -9,7 +9,7 @@ use runtime::{Buffer, Disk, pulse};
 use snapshot::Progress;
 
 use super::Replica;
-use super::reading::hand_over;
+use super::reading::{SERVED_BYTES_MAX, hand_over};
 use super::round::NextBundle;
 use super::skips::EntryFate;
 use super::states::{NextEntries, Readiness, TaskState};
@@ -157,7 +157,7 @@ impl Replica {
         let committed = self.raft.committed();
         let mut applied = self.raft.applied_index();
         let mut entries = raft::entries(bytes, Check::Shape);
-        let mut prefetched = 0;
+        let (mut prefetched, arena_bytes_max) = (0, answers.arena_bytes() + SERVED_BYTES_MAX);
         let (mut measure_at, grown_max) =
             (pulse::counted() + UNITS_PER_MEASURE, self.unflushed.bytes() + GROWTH_BYTES_PER_TURN_MAX);
         while let Some(entry) = entries.next() {
@@ -207,6 +207,9 @@ impl Replica {
                 self.pass_entry(&entry, fate, answers);
             }
             applied = entry.id.index;
+            if answers.arena_bytes() >= arena_bytes_max {
+                return false;
+            }
             if pulse::counted() >= measure_at {
                 measure_at = pulse::counted() + UNITS_PER_MEASURE;
                 if self.measure_memtable() > grown_max {

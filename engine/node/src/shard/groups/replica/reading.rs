@@ -19,7 +19,7 @@ const REPLY_BYTES_KEPT_MAX: usize = 16 << 10;
 /// The result of a task, for the first read that has its query.
 type Ready = Option<(Query, Option<Ran>)>;
 
-/// A group answers this many bytes of short reads at a time, so that they are sent from the processor's caches.
+/// A group answers about this many bytes at a time, so that they are sent from the processor's caches.
 pub(in crate::shard::groups) const SERVED_BYTES_MAX: usize = 384 << 10;
 
 impl Replica {
