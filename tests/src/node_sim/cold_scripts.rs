@@ -169,15 +169,16 @@ pub fn warm_and_cold_writes_outlast_their_leader(mut random: Rng, trace: Trace) 
 
 /// A script, a transaction, a WATCH and a read behind a write wait for the disk. Requests of all these kinds pass them.
 pub fn every_cold_request_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys(&mut random, trace);
     let kinds = [
+        "EVAL \"return redis.call('APPEND',KEYS[1],'y')\" 1 #",
         "EVAL \"return redis.call('APPEND','#','y')\" 0",
         "MULTI\r\nAPPEND # y\r\nEXEC",
         "WATCH #\r\nAPPEND # y",
         "SET other 1\r\nSTRLEN #\r\nAPPEND # y",
     ];
     for (number, cold) in kinds.iter().enumerate() {
-        let (mut script, nodes, _) = with_cold_keys(&mut random, trace.clone());
-        script.put(0, "hot", "0");
+        script.ask_at_once(0, "SET hot 0");
         let (key, thaw_us) = (format!("k{number}"), script.now_us() + 400 * MS);
         script.disk(0).freeze_reads_until(thaw_us);
         script.send_aside(random.usize(..nodes), &format!("{}\r\nAPPEND hot !", cold.replace('#', &key)));
@@ -189,14 +190,14 @@ pub fn every_cold_request_holds_up_only_its_connection(mut random: Rng, trace: T
             );
         }
         script.claim(script.now_us() < thaw_us, &format!("warm requests have waited for {cold:?}"));
-        script.pass(1000 * MS);
+        script.pass(thaw_us + 150 * MS - script.now_us());
         let replies = script.pipeline(0, &["GET hot".to_owned(), format!("STRLEN {key}")]);
         script.claim(
-            replies == [bulk("0yyyy!"), Value::Integer(9001)],
+            replies == [bulk("0yyyyy!"), Value::Integer(9001)],
             &format!("{cold:?} leaves {replies:?}"),
         );
-        script.end();
     }
+    script.end();
 }
 
 /// A follower loses its link while its write and its script wait for the leader's disk. It sends them again, and each takes effect once.

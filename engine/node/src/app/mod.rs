@@ -361,7 +361,7 @@ pub enum Ahead<'a, 'r> {
     Blocks(EntryId, Level, &'r [u8]),
     /// The same for a client's write. It is neither stamped nor screened, so it must stay within the node's limits.
     Write(EntryId, Level, &'r [u8]),
-    /// The same for a query that may never be asked.
+    /// The same for a query that may never be asked, or for the keys that a command to be decided names.
     Read(&'r [u8]),
     /// Find out how cold the keys are that this leader would evict next.
     Victims,

@@ -530,11 +530,11 @@ impl Kv {
             .is_some_and(|value| value.kind != redis::Type::String)
     }
 
-    /// The same for the keys of a query.
+    /// The same for the keys of a query. Which parts a script reads, only its decision tells.
     fn look_at_read(&self, query: &Command<'_>) -> bool {
         let mut may_have_parts = false;
         query.for_each_key(|db, key| may_have_parts |= self.look_at_key(db, key));
-        may_have_parts
+        may_have_parts && !matches!(query, Command::Run(_) | Command::Exec { .. })
     }
 
     /// Reads what applying a command will read.

@@ -69,13 +69,13 @@ impl Replica {
         if has_result && lanes.warmths().next().is_some() {
             return;
         }
-        // A decision is its own probe, and an independent read is set aside when it misses.
+        // An independent read is set aside when it misses.
         let needs_probe = |request @ (head, _): Offer<'_>| {
-            matches!(head.kind, Kind::Read | Kind::Write)
+            matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide)
                 && head.reply_to != ReplyTo::Nobody
                 && head.reply_to.lane() != Lane::Step
                 && !head.reply_to.is_independent()
-                && !(has_bundles && is_bundle(request))
+                && !(has_bundles && (is_bundle(request) || is_bundle_of_scripts(request)))
         };
         let places = lanes.choose_probes(requests, needs_probe).into_iter();
         let probes = Vec::from_iter(places.map(|at| (at, requests[at].0.kind, encoded(requests[at].1))));
@@ -86,7 +86,7 @@ impl Replica {
         let ended = self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
             let probe = |(place, kind, bytes): &(usize, Kind, Vec<u8>)| {
                 let (ahead, blocks) = match kind {
-                    Kind::Read => (Ahead::Read(bytes), WALK_BLOCKS),
+                    Kind::Read | Kind::Decide => (Ahead::Read(bytes), WALK_BLOCKS),
                     _ => (Ahead::Write(entry, level, bytes), 1),
                 };
                 lookups.look_ahead(blocks, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
