@@ -238,7 +238,7 @@ impl<S: App> App for Witnessed<S> {
     passes_on_app!();
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
-        if matches!(ahead, Ahead::Blocks(..) | Ahead::Write { .. } | Ahead::Victims) {
+        if !matches!(ahead, Ahead::Caches(_)) {
             self.machine.look_ahead(ahead);
         }
     }
