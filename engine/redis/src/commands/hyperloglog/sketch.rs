@@ -29,7 +29,7 @@ const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff";
 const REMEMBERED: usize = 1024;
 
 thread_local! {
-    /// Counts, each with the hash of its registers. Hashing them takes a tenth of the time of counting.
+    /// The counts of dense sketches, each with the hash of its registers.
     static COUNTS: RefCell<Vec<Option<(u128, i64)>>> = RefCell::new(vec![None; REMEMBERED]);
 }
 

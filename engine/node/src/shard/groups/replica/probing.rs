@@ -30,7 +30,7 @@ impl Replica {
         self.leader().is_some_and(|leader| !leader.cold().is_empty())
     }
 
-    /// Whether a request may miss a block, or follow one that has. Data that fits in memory is never probed.
+    /// Whether a request may miss a block, or follow one that has. A group whose blocks are all resident is not probed.
     #[inline]
     pub(crate) fn expects_misses(&self, lookups: &Lookups) -> bool {
         self.has_cold_lanes()
