@@ -127,7 +127,7 @@ fn ycsb_takes_other_shares_fields_and_keys_in_resp3() {
 fn repeated_runs_load_once_and_show_the_median_one() {
     let (Some(first), Some(second)) = (Redis::start(), Redis::start()) else { return };
     let versus = format!("--versus={}", second.address);
-    let json = first.bench(&["--runs=3", "--load", "--keys=40", "--reads=100", "-n=200", &versus]);
+    let json = first.bench(&["--runs=3", "--load", "--keys=40", "--reads=100%", "-n=200", &versus]);
     for (side, redis) in [(&json, &first), (&json["versus"][0], &second)] {
         assert_eq!([redis.calls("set"), redis.calls("get")], [40, 600]);
         let runs = side["runs"].as_array().unwrap().iter();
@@ -177,6 +177,11 @@ fn saved_runs_merge_into_one_report() {
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains("<p>APART: ") && page.contains("&lt;two&gt;</th><td>key:000000000050"), "{page}");
 
+    part(&["-n=1", "--compressible=50", "--save", &other]);
+    let warnings = merge(&[&one, &other])["warnings"].to_string();
+    assert!(warnings.contains(&format!("OTHER VALUES in {other}")), "{warnings}");
+    assert!(!both["warnings"].to_string().contains("OTHER VALUES"));
+
     fails(&["bench", "--merge", &one, &one], 2, &["the same run"]);
     for (flag, words) in [("--reads=0", "100 % SET"), ("--rate=1000", "only one has a fixed rate")] {
         part(&["-n=1", flag, "--save", &other]);
@@ -192,6 +197,15 @@ fn saved_runs_merge_into_one_report() {
         std::fs::write(&other, text).unwrap();
         fails(&["bench", "--merge", &other], 2, &[words]);
     }
+}
+
+#[test]
+fn a_server_that_stands_still_is_an_outage_and_a_low_rate_is_none() {
+    let Some(redis) = Redis::start() else { return };
+    let rare = redis.bench(&["--rate=0.5", "--arrival=fixed", "-c=1", "-n=2"]);
+    assert!(!rare["warnings"].to_string().contains("OUTAGE"), "{rare}");
+    let blocked = redis.bench(&["-c=1", "-n=1", "--command=BLPOP none 2.5"]);
+    assert!(blocked["warnings"][0].as_str().unwrap().starts_with("OUTAGE: no request succeeded for "));
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub struct BenchArgs {
     #[arg(long, value_enum, default_value_t = Arrival::Poisson, ignore_case = true, requires = "rate")]
     pub arrival: Arrival,
     /// Reads among the requests; the rest are writes
-    #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u8).range(0..=100))]
+    #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = more::parse_percent)]
     pub reads: u8,
     /// How many keys there are
     #[arg(long, value_name = "N", default_value_t = 100_000)]

@@ -104,7 +104,7 @@ impl MoreArgs {
     }
 }
 
-fn parse_percent(text: &str) -> Result<u8, &'static str> {
+pub(super) fn parse_percent(text: &str) -> Result<u8, &'static str> {
     let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
     number.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100, such as 50")
 }

@@ -38,7 +38,7 @@ impl Outcome for Findings {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.report.warnings()
+        Findings::warnings(self)
     }
 
     fn judge(&self) -> Result<(), Failure> {

@@ -90,6 +90,17 @@ fn cluster_mode_asks_the_owner() {
 }
 
 #[test]
+fn a_run_that_does_not_follow_moved_names_the_flag() {
+    let fake = Fake::new(THREE, |asked| if asked.node == 1 { Act::Moved(2) } else { Act::Serve });
+    for cluster in [false, true] {
+        let warnings = run_quietly(&Workload { cluster, ..workload(&fake) }).warnings();
+        let is_named =
+            warnings.iter().any(|text| text.starts_with("REDIRECTED") && text.contains("--cluster"));
+        assert_eq!(is_named, !cluster, "{warnings:?}");
+    }
+}
+
+#[test]
 fn cluster_mode_follows_moved() {
     // The slots of node 1 went to node 2, and CLUSTER SLOTS does not know it yet.
     let fake = Fake::new(THREE, |asked| if asked.node == 1 { Act::Moved(2) } else { Act::Serve });

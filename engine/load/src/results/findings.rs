@@ -2,7 +2,7 @@
 
 use super::report::{ClassReport, Measured, Percentiles, Report, micros, whole};
 use super::stats::Class;
-use super::timeline::Interval;
+use super::timeline::{Interval, longest_outage};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -10,6 +10,10 @@ use std::time::Duration;
 const POINTS_PER_NINE: u32 = 10;
 /// A latency curve ends at p99.999.
 const NINES_MAX: u32 = 5;
+/// A run gets a warning if nothing succeeds for this long.
+const OUTAGE_MIN_US: u64 = 1_000_000;
+/// With a fixed rate, this many requests must have been due in that time.
+const OUTAGE_REQUESTS_MIN: f64 = 20.0;
 
 /// All that a run found. As JSON it has the fields of its report, and its own beside them.
 #[derive(Debug, Clone, Serialize)]
@@ -76,6 +80,17 @@ impl Findings {
     /// The rows of the table of latencies, under [`COLUMNS`](super::report::COLUMNS).
     pub fn rows(&self) -> Vec<Vec<String>> {
         self.report.rows(self.operations.iter().map(|operation| (operation.name.as_str(), &operation.class)))
+    }
+
+    /// The findings that a reader must not miss: those of the report, and the longest outage.
+    pub fn warnings(&self) -> Vec<String> {
+        let (from_us, length_us) = longest_outage(&self.timeline);
+        let [from, length] = [from_us, length_us].map(|us| Duration::from_micros(us).as_secs_f64());
+        let were_due =
+            self.report.open_loop.is_none_or(|open| open.per_second * length >= OUTAGE_REQUESTS_MIN);
+        let outage = (length_us >= OUTAGE_MIN_US && were_due && self.report.requests > 0)
+            .then(|| format!("OUTAGE: no request succeeded for {length:.1} s, from second {from:.1} on"));
+        self.report.warnings().into_iter().chain(outage).collect()
     }
 
     /// The likely cause of the first error.

@@ -23,6 +23,19 @@ pub struct Interval {
     pub latency: Option<Percentiles>,
 }
 
+/// The start and the length of the longest time without a success, in microseconds.
+pub(crate) fn longest_outage(timeline: &[Interval]) -> (u64, u64) {
+    let (mut from_us, mut longest) = (0, (0, 0));
+    for interval in timeline {
+        if interval.requests_per_second > 0.0 {
+            from_us = interval.until_us;
+        } else if interval.until_us > from_us + longest.1 {
+            longest = (from_us, interval.until_us - from_us);
+        }
+    }
+    longest
+}
+
 /// The counts behind an [`Interval`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Slice {
@@ -169,6 +182,7 @@ mod tests {
         assert_eq!(intervals.iter().map(|interval| interval.failed).sum::<u64>(), 10_000);
         assert_eq!([intervals[0], intervals[200]].map(|interval| interval.requests_per_second), [10.0, 0.0]);
         assert_eq!(intervals[300].until_us, 301 * 32_000_000);
+        assert_eq!(longest_outage(&intervals), (5_024_000_000, 4_976_000_000));
         assert_eq!([1, 2, 3].map(|at| intervals[at].latency.unwrap().max_us), [0.001, 0.03, 0.001]);
     }
 
