@@ -60,6 +60,7 @@ impl<D: Disk> Aside<D> {
         if end > self.grown_bytes {
             self.set_len(end.next_multiple_of(GROW_BYTES)).await?;
         }
+        assert!(end <= self.file.file_bytes(), "a write stays within the size that was set");
         self.unsynced_bytes += data.len() as u64;
         if self.unsynced_bytes > SYNC_BYTES {
             self.unsynced_bytes = data.len() as u64;
