@@ -1089,3 +1089,13 @@ fn bundles_of_scripts_starve_no_request() {
 fn cold_calls_hold_up_only_their_program() {
     on_many_seeds(cold_keys::cold_calls_hold_up_only_their_program);
 }
+
+#[test]
+fn a_kill_ends_no_equal_script() {
+    on_many_seeds(cold_scripts::a_kill_ends_no_equal_script);
+}
+
+#[test]
+fn a_cold_transaction_holds_up_no_group() {
+    on_many_seeds(cold_scripts::a_cold_transaction_holds_up_no_group);
+}

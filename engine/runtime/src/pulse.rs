@@ -42,6 +42,8 @@ enum Order {
     GoOn,
     /// End the script that runs.
     Kill,
+    /// A script has ended at that order, and later ones may run.
+    Killed,
     /// End all scripts, and pause no more: the task is dropped.
     Finish,
 }
@@ -101,9 +103,19 @@ pub fn duration_of(units: u64, unit: Duration) -> Duration {
 pub fn take_kill() -> bool {
     let order = ORDER.get();
     if order == Order::Kill {
-        ORDER.set(Order::GoOn);
+        ORDER.set(Order::Killed);
     }
-    order != Order::GoOn
+    matches!(order, Order::Kill | Order::Finish)
+}
+
+/// Has the next script of the running task end, like [`Task::kill`].
+pub fn kill_next() {
+    ORDER.set(Order::Kill);
+}
+
+/// Whether a kill has ended a script of the running task.
+pub fn has_killed() -> bool {
+    ORDER.get() == Order::Killed
 }
 
 /// The clock and the time slice that the tasks of one shard share. Clones are the same.

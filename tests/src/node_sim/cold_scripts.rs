@@ -232,3 +232,42 @@ pub fn a_killed_cold_script_does_not_run_again(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// A script is killed while its lane waits for the disk. The same call of another client passes it, and is not killed in its place.
+pub fn a_kill_ends_no_equal_script(mut random: Rng, trace: Trace) {
+    const SCRIPT: &str = "EVAL \"if redis.call('GET','hot') == '1' then while true do end end return 7\" 0";
+    let (mut script, ..) = with_cold_keys_and(&mut random, trace, |profile| profile.work_unit_us = 1);
+    script.put(0, "hot", "1");
+    script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
+    script.send_aside(0, &format!("EVAL \"redis.call('GET','k0')\" 0\r\n{SCRIPT}"));
+    script.pass(50 * MS);
+    let replies = ["SCRIPT KILL", "SET hot 0", SCRIPT].map(|line| script.ask_at_once(0, line));
+    let ok = Value::Simple("OK".into());
+    script.claim(replies == [ok.clone(), ok, Value::Integer(7)].map(Some), &format!("it gets {replies:?}"));
+    script.end();
+}
+
+/// A transaction over several groups waits for the disk at its Lock or at its Prepare. The other requests of these groups go on.
+pub fn a_cold_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, old) = with_cold_keys_and(&mut random, trace, |profile| {
+        profile.groups = 2;
+    });
+    // The keys `a`, `k0` and `k1` are in one group, and `b`, `k2` and `k3` in the other.
+    for cold in ["MGET k0 k2", "MSET k1 new k3 new", "RENAME k0 k2"] {
+        ["a", "b"].into_iter().for_each(|key| script.put(0, key, "1"));
+        (0..nodes).for_each(|machine| script.disk(machine).freeze_reads_until(script.now_us() + 300 * MS));
+        runtime::probe::take_marks();
+        script.send_aside(random.usize(..nodes), cold);
+        script.pass(40 * MS);
+        for warm in ["INCR a", "INCR b", "GET a", "GET b"] {
+            claim_at_once(&mut script, 0, warm);
+        }
+        let is_cold = runtime::probe::take_marks().contains_key("write.loads_ahead");
+        script.claim(is_cold, &format!("{cold} has not waited for the disk"));
+        script.pass(500 * MS);
+    }
+    let values = Value::Array(vec![Value::Null, bulk("new"), bulk(&old), bulk("new")]);
+    let is_done = script.ask_at_once(0, "MGET k0 k1 k2 k3") == Some(values);
+    script.claim(is_done, "the transactions have left other values");
+    script.end();
+}

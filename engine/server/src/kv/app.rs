@@ -8,7 +8,7 @@ use node::app::rounds::{RoundBundle, Shares};
 use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
-use redis::cross_group::{Reach, Step, StepAction};
+use redis::cross_group::{Reach, Step, StepAction, look_at_loans};
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
 use redis::{Command, Limits};
@@ -152,8 +152,14 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
-            Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
-            Ahead::Read(query) => self.probe(query, |query| self.look_at_read(query)),
+            Ahead::Write(_, level, write) => match Step::decode(write) {
+                Some(step) => self.probe_step(&step),
+                None => self.probe(write, |write| self.look_at_written(write, level)),
+            },
+            Ahead::Read(query) => match Step::decode(query) {
+                Some(step) => self.probe_step(&step),
+                None => self.probe_read(query),
+            },
             Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {
                 Command::decode(command).iter().for_each(|command| self.look_at(command, level))
@@ -482,8 +488,7 @@ impl Kv {
             *self.group.decider.borrow_mut() = decider;
             return decided;
         }
-        let (counted, mut last) = (self.store.may_miss().then(|| decider.take_calls()), first);
-        let commands = commands.inspect(|command| last = Some(command));
+        let counted = self.store.may_miss().then(|| decider.take_calls());
         let decided = match first.and_then(staged_id) {
             Some(id) => self.decide_staged(&mut decider, unix_ms, id),
             // An earlier command of its round could close a request's stage.
@@ -499,7 +504,6 @@ impl Kv {
             // Decisions that have missed a block are made and counted again.
             if self.store.drops_result() {
                 decider.take_calls();
-                decider.keep_kill(last.unwrap_or_default());
             }
             decider.put_back_calls(counted);
         }
@@ -522,6 +526,21 @@ impl Kv {
             self.limits.set(self.tuning.limits);
             redis::rehearse_within(self, command, PROBE_UNITS_MAX);
         }
+    }
+
+    /// Only a Lock or a Prepare may wait aside, because its transaction awaits its answer. A Prepare loads the blocks for its Commit.
+    fn probe_step(&self, step: &Step<'_>) {
+        match step.action {
+            StepAction::Lock { needs, .. } => {
+                look_at_loans(self, needs, PROBE_UNITS_MAX, |query| self.probe_read(query))
+            }
+            StepAction::Prepare { body, .. } => self.look_at_changes(body),
+            _ => {}
+        }
+    }
+
+    fn probe_read(&self, query: &[u8]) {
+        self.probe(query, |query| self.look_at_read(query));
     }
 
     /// Reads a key, and returns whether it may have parts.

@@ -300,11 +300,16 @@ impl Kv {
                 }
             }
             (StepAction::Commit { .. }, Some(record)) if !record.pieces.contains_key(&BODY) => {
-                for (db, key) in changes_of(&record.body).1.filter_map(key_of) {
-                    self.stored(self.databases.position(db, key), key);
-                }
+                self.look_at_changes(&record.body)
             }
             _ => {}
+        }
+    }
+
+    /// Reads the keys that a transaction's body changes.
+    pub(super) fn look_at_changes(&self, body: &[u8]) {
+        for (db, key) in changes_of(body).1.filter_map(key_of) {
+            self.stored(self.databases.position(db, key), key);
         }
     }
 }

@@ -19,5 +19,5 @@ mod ranges;
 
 pub use borrowed::Borrowed;
 pub use changes::{Change, Changes, Copied};
-pub use needs::{Lender, Need, Needs, Window, copy_loan, lend, put_parts};
+pub use needs::{Lender, Need, Needs, Window, copy_loan, lend, look_at_loans, put_parts};
 pub use passes::{Pass, Settled};

@@ -197,6 +197,36 @@ pub fn lend(keys: &impl Lender, needs: &[u8], time_ms: u64, out: &mut Vec<u8>) {
     }
 }
 
+/// Reads the blocks that [`lend`] will read, for about `units_max`, and counts no use of a key. It leaves the queries to `look_at_query`.
+pub fn look_at_loans(keys: &impl Lender, needs: &[u8], units_max: u64, look_at_query: impl Fn(&[u8])) {
+    let until = runtime::pulse::counted().saturating_add(units_max);
+    let (mut needs, mut loans, mut value_bytes) = (Pack(needs), Vec::new(), 0);
+    while let Some(need) = Need::take(&mut needs)
+        && loans.len() + value_bytes < STEP_BYTES
+        && runtime::pulse::counted() < until
+    {
+        match need {
+            Need::Key { db, is_outline, key } => {
+                if let Some(value) = keys.peek(db, key).filter(|_| !is_outline) {
+                    value_bytes += value.bytes.len();
+                    lend_small_parts(keys, value, &mut loans);
+                }
+            }
+            Need::Parts { .. } | Need::Walk { .. } => lend_one(keys, need, 0, &mut loans),
+            Need::Answer { query, .. } => look_at_query(query),
+            _ => {}
+        }
+    }
+}
+
+/// Appends all parts of a value, unless they are too many.
+fn lend_small_parts(keys: &impl Lender, value: Value<'_>, out: &mut Vec<u8>) {
+    let extent = value.extent();
+    if extent.id != 0 && extent.bytes <= WHOLE_BYTES_MAX {
+        Window::put(keys.parts(extent.id, 0), STEP_BYTES, out);
+    }
+}
+
 /// Appends a loan a slice at a time, so that its task can pause. The answer to a query may have hundreds of MiB.
 pub fn copy_loan(loan: &[u8], out: &mut Vec<u8>) {
     out.reserve(loan.len());
@@ -208,9 +238,8 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
         Need::Key { db, is_outline, key } => {
             let Some(value) = keys.value(db, key) else { return };
             put_value(value, is_outline, out);
-            let extent = value.extent();
-            if !is_outline && extent.id != 0 && extent.bytes <= WHOLE_BYTES_MAX {
-                Window::put(keys.parts(extent.id, 0), STEP_BYTES, out);
+            if !is_outline {
+                lend_small_parts(keys, value, out);
             }
         }
         Need::Parts { id, from, bytes: 0 } => {

@@ -118,10 +118,6 @@ pub struct Decider {
     calls: Option<Box<CallStatistics>>,
     /// The same of the decisions before one that may be void.
     kept_calls: Option<Box<CallStatistics>>,
-    /// The term of its last round.
-    term: raft::Term,
-    /// A request whose script was killed in a void decision of that term.
-    killed: Option<Vec<u8>>,
 }
 
 impl Decider {
@@ -129,13 +125,6 @@ impl Decider {
     pub fn take_calls(&mut self) -> Option<Box<CallStatistics>> {
         self.keep_calls();
         self.kept_calls.take()
-    }
-
-    /// Takes the last request of a void round. If SCRIPT KILL has ended it, its next decision ends at once.
-    pub fn keep_kill(&mut self, request: &[u8]) {
-        if self.was_killed() && !runtime::mutant!("decide.cold_outlives_kill") {
-            self.killed = Some(request.to_vec());
-        }
     }
 
     /// Adds counts that were [taken](Decider::take_calls).
@@ -164,9 +153,6 @@ impl Decider {
         are_forwarded: bool,
     ) {
         self.carries_calls = are_forwarded;
-        if std::mem::replace(&mut self.term, term) != term {
-            self.killed = None;
-        }
         self.ranking.begin_round(group.0, term.0, proposed);
     }
 
@@ -224,9 +210,6 @@ impl Decider {
                 continue;
             }
             self.budget.renew(time_ms(self.tuning.settings.script_ms));
-            if self.killed.take_if(|killed| killed == command).is_some() {
-                self.budget.kill();
-            }
             if reach.is_some() {
                 self.keep_calls();
             }

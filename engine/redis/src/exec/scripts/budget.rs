@@ -101,10 +101,6 @@ impl Budget {
         self.stopped.get()
     }
 
-    pub(crate) fn kill(&self) {
-        self.stopped.set(Some(Stopped::Killed));
-    }
-
     /// Stops the request's scripts for lack of memory, unless they are stopped already.
     pub(super) fn stop_for_memory(&self) {
         self.stopped.set(self.stopped.get().or(Some(Stopped::Memory(self.lua_bytes_max()))));

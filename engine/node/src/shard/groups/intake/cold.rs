@@ -12,7 +12,7 @@ use crate::app::bundle::BundleAnswer;
 use crate::base::serial::Serial;
 use crate::request::{Kind, Lane, Offer, Offers, Outcome, Request, encoded};
 use crate::shard::groups::Output;
-use crate::shard::groups::leader::Warmth;
+use crate::shard::groups::leader::{Warmth, lane_of};
 
 /// The requests at the front of a list, by what becomes of them.
 #[derive(Default)]
@@ -61,7 +61,6 @@ impl<D: Disk> Intake<'_, D> {
             return (0, self.no_room(number));
         }
         let led = if warm.is_empty() { 0 } else { self.lead_loaded(number, &warm) };
-        self.groups[number].count_warm_decisions(&warm[..led]);
         // After a decision that has missed blocks, the others are decided without the cold ones.
         let goes_on = led == warm.len() || count_cold(self) > cold_before;
         cold.retain(|(warm_before, _)| *warm_before <= led);
@@ -84,16 +83,16 @@ impl<D: Disk> Intake<'_, D> {
                 break;
             }
             let follows_new = has_cold
-                && new_lanes.contains(&to.connection_name())
+                && to.lane() != Lane::Step
+                && new_lanes.contains(&lane_of(to))
                 && !runtime::mutant!("write.passes_own_cold_write");
             let is_fence = request.0.kind == Kind::Control && to.lane() == Lane::Node;
-            let may_wait =
-                to.lane() != Lane::Step && (!is_fence || runtime::mutant!("write.cold_delays_fence"));
+            let may_wait = !is_fence || runtime::mutant!("write.cold_delays_fence");
             if may_wait && (warmth == Warmth::Cold || follows_new || lanes.has_lane_of(to)) {
                 if !has_cold && lanes.is_full() {
                     break;
                 }
-                new_lanes.insert(to.connection_name());
+                new_lanes.insert(lane_of(to));
                 sorted.cold.push((sorted.warm.len(), request));
             } else {
                 sorted.warm.push(request);

@@ -59,8 +59,8 @@ impl<D: Disk> Intake<'_, D> {
         };
         let decided = match decided {
             Ok(decided) => decided,
-            Err(missed) => {
-                replica.note_cold_decision(some, &missed);
+            Err(void) => {
+                replica.note_cold_decision(some, void);
                 self.groups.outputs.push_back(Output::NeedsBlocks(number));
                 self.groups.lacked_room = true;
                 return 0;

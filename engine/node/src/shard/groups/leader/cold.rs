@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::Time;
 
-use crate::request::lane::ConnectionName;
 use crate::request::{Kind, Lane, Offer, ReplyTo, Request, RequestHead};
 use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 
@@ -15,6 +14,8 @@ const LOADS_MAX: u8 = 32;
 /// After this many loads for one request the window narrows, since the blocks of many deep searches would evict each other.
 const WIDE_LOADS: u8 = 4;
 const NARROW_WINDOW: usize = 4;
+/// The most kills that are remembered, since a request that times out leaves its kill behind.
+const KILLED_MAX: usize = 64;
 
 /// What a leader knows about the blocks of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,19 +47,29 @@ struct ColdLane {
 /// The cold lanes of a leader.
 #[derive(Default)]
 pub(crate) struct ColdLanes {
-    lanes: BTreeMap<ConnectionName, ColdLane>,
+    lanes: BTreeMap<LaneName, ColdLane>,
     /// The first request of each lane that is offered again, and the number of its loads.
-    woken: BTreeMap<ConnectionName, (ReplyTo, u8)>,
+    woken: BTreeMap<LaneName, (ReplyTo, u8)>,
     has_loaded: bool,
     /// Some request has come from outside this node's own lane. Until then none could pass, so none is probed.
     has_other_lanes: bool,
     /// One for each request at the front of the group's queue. They affect speed only.
     warmths: VecDeque<(ReplyTo, Warmth)>,
+    /// The requests whose scripts were killed in a decision that has missed blocks, oldest first.
+    killed: VecDeque<ReplyTo>,
 }
 
-fn lane_of(to: ReplyTo) -> ConnectionName {
-    let (node, name) = to.connection_name();
-    (node, if node.is_some() && runtime::mutant!("write.cold_holds_its_node") { 0 } else { name })
+/// A lane, by its node if that is another one. The cold steps of a node wait together, and its warm ones pass them.
+pub(crate) type LaneName = (Option<raft::NodeId>, Lane);
+
+pub(crate) fn lane_of(to: ReplyTo) -> LaneName {
+    match to {
+        ReplyTo::Peer { node, .. } if runtime::mutant!("write.cold_holds_its_node") => {
+            (Some(node), Lane::Node)
+        }
+        ReplyTo::Peer { node, .. } => (Some(node), to.lane().name()),
+        _ => (None, to.lane().name()),
+    }
 }
 
 fn window_after(loads: u8) -> usize {
@@ -123,10 +134,10 @@ impl ColdLanes {
                 starved = Some(name);
             }
             let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.loads);
-            self.has_other_lanes |= name != (None, 0);
+            self.has_other_lanes |= name != (None, Lane::Node);
             if starved == Some(name) || !self.has_other_lanes || !needs_probe(request) {
                 self.warmths[place].1 = Warmth::Warm;
-            } else if self.lanes.get(&name).is_some_and(is_far_behind) {
+            } else if to.lane() != Lane::Step && self.lanes.get(&name).is_some_and(is_far_behind) {
                 self.warmths[place].1 = Warmth::Cold;
             } else {
                 end = end.min(place + window_after(loads));
@@ -155,6 +166,23 @@ impl ColdLanes {
         };
         let found: Option<Vec<_>> = missed.iter().map(place_of).collect();
         found.filter(|found| !found.is_empty()).map(|found| self.note_probes(found)).is_some()
+    }
+
+    pub(crate) fn note_kill(&mut self, to: ReplyTo) {
+        if self.killed.len() == KILLED_MAX {
+            self.killed.pop_front();
+        }
+        self.killed.push_back(to);
+    }
+
+    /// The place of the first request whose script has been killed.
+    pub(crate) fn first_killed(&self, requests: &[Offer<'_>]) -> Option<usize> {
+        let place_of = |to: &ReplyTo| requests.iter().position(|(head, _)| head.reply_to == *to);
+        self.killed.iter().filter_map(place_of).min()
+    }
+
+    pub(crate) fn forget_kill(&mut self, to: ReplyTo) {
+        self.killed.retain(|killed| *killed != to);
     }
 
     /// Adds a request to its cold lane, which may be a new one.

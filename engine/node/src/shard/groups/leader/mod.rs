@@ -9,7 +9,7 @@ use raft::{NodeId, Term, Time};
 
 use crate::app::Obstacle;
 use crate::request::ReplyTo;
-pub(crate) use cold::{ColdLanes, Warmth};
+pub(crate) use cold::{ColdLanes, Warmth, lane_of};
 pub(crate) use parked::Parked;
 
 /// The state of one leadership.

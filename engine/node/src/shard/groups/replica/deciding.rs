@@ -10,7 +10,7 @@ use super::forking::is_bundle_of_scripts;
 use super::leading::{Led, Writes};
 use super::metadata::{self, Unlogged};
 use super::states::TaskState;
-use super::task::{Decision, Ended, Undecided};
+use super::task::{Decision, Ended, Undecided, Void};
 use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
 use crate::base::health::Doing;
 use crate::request::{Kind, Offer, RequestHead, encoded, offers};
@@ -36,6 +36,9 @@ impl Replica {
         unix_ms: u64,
         requests: &[Offer<'_>],
     ) -> Option<Decision> {
+        // A killed request is decided alone, so that its kill can end no other.
+        let killed = self.cold_lanes().first_killed(requests);
+        let requests = &requests[..killed.map_or(requests.len(), |place| place.max(1))];
         let commands: Vec<_> = requests
             .iter()
             .filter(|(head, _)| head.kind != Kind::Read)
@@ -51,7 +54,10 @@ impl Replica {
             let same = ready.commands.iter().zip(&commands).take_while(|(old, new)| old == new).count();
             match &mut ready.decided {
                 Ok(decided) => decided.iter_mut().for_each(|decided| decided.truncate(same)),
-                Err(missed) => missed.retain(|place| *place < same),
+                Err(Void { missed, killed }) => {
+                    missed.retain(|place| *place < same);
+                    killed.take_if(|place| *place >= same);
+                }
             }
             if same > 0 {
                 runtime::mark!("task.decided");
@@ -62,8 +68,8 @@ impl Replica {
             self.decisions.is_awaited = true;
             return None;
         }
-        let mut undecided =
-            Undecided { last: EntryId::new(term, last), unix_ms, commands, are_forwarded, may_span };
+        let (last, is_killed) = (EntryId::new(term, last), killed == Some(0));
+        let mut undecided = Undecided { last, unix_ms, commands, are_forwarded, may_span, is_killed };
         if is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
             undecided = self.begin_deciding_round(turn, number, undecided)?;
         }
@@ -72,12 +78,15 @@ impl Replica {
 
     /// Has the machine decide in a task. `None`: that has paused.
     pub(super) fn start_deciding(&mut self, turn: &mut Turn, undecided: Undecided) -> Option<Decision> {
-        let Undecided { last: EntryId { term, index: last }, unix_ms, commands, are_forwarded, may_span } =
-            undecided;
+        let Undecided { last, unix_ms, commands, are_forwarded, may_span, is_killed } = undecided;
+        let EntryId { term, index: last } = last;
         let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
         turn.health().does(doing);
         let began = turn.read_clock();
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
+            if is_killed {
+                pulse::kill_next();
+            }
             let until = pulse::counted().saturating_add(UNITS_PER_TASK_MAX);
             // The count of misses before each command, and behind the last.
             let (mut misses, may_miss) = (Vec::new(), lookups.may_miss());
@@ -103,8 +112,11 @@ impl Replica {
                 })
             };
             let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide).map_err(|_| {
+                // A killed command is the last of its decision.
+                let killed = misses.len().checked_sub(1).filter(|_| pulse::has_killed());
                 misses.push(lookups.misses());
-                (0..misses.len() - 1).filter(|place| misses[*place] < misses[place + 1]).collect()
+                let missed = (0..misses.len() - 1).filter(|place| misses[*place] < misses[place + 1]);
+                Void { missed: missed.collect(), killed }
             });
             Ended::Decided(Decision { term, last, unix_ms, commands, decided })
         });
@@ -168,6 +180,7 @@ impl Replica {
             return None;
         }
         self.reads.note_commands(only_read);
+        self.cold_lanes().forget_kill(requests[0].0.reply_to);
         // The machine may have left some for later.
         self.decisions.is_awaited = commands.len() < requests.len();
         self.decisions.proposed += count as u64;

@@ -111,8 +111,8 @@ pub(crate) struct Replica {
     growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
-    /// As a leader it returns logged bundles until its log has this index, since a request has missed a block.
-    returns_bundles_until: Index,
+    /// As a leader it returns logged bundles until its `progress` reaches this, since a request has missed a block.
+    returns_bundles_until: u64,
 
     /// The writes that wait for their entries to be applied.
     waiters: Waiters,
@@ -220,7 +220,7 @@ impl Replica {
             attempts: Attempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
-            returns_bundles_until: Index::ZERO,
+            returns_bundles_until: 0,
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,
             room: Room::default(),

@@ -1,6 +1,6 @@
 //! Runs requests and entries before their time, only to request the blocks that they will miss.
 
-use raft::{Check, Entry, EntryId, EntryKind, Index};
+use raft::{Check, Entry, EntryId, EntryKind};
 use runtime::Buffer;
 use snapshot::{Attempts, Lookups};
 
@@ -8,7 +8,7 @@ use super::Replica;
 use super::forking::{is_bundle, is_bundle_of_scripts};
 use super::reads::PROBED_MAX;
 use super::states::TaskState;
-use super::task::Ended;
+use super::task::{Ended, Void};
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
@@ -16,8 +16,8 @@ use crate::request::{Kind, Lane, Offer, ReplyTo, encoded};
 use crate::shard::answers::WALK_BLOCKS;
 use crate::shard::groups::leader::{ColdLanes, Warmth};
 
-/// After a miss a leader returns logged bundles for this many entries.
-const ENTRIES_AFTER_MISS: u64 = 1024;
+/// After a miss a leader returns logged bundles for this many entries and decisions.
+const PROGRESS_AFTER_MISS: u64 = 1024;
 
 impl Replica {
     /// The cold lanes of a replica that is known to lead.
@@ -40,18 +40,17 @@ impl Replica {
     }
 
     pub(crate) fn note_miss(&mut self) {
-        self.returns_bundles_until = Index(self.raft.last().0 + ENTRIES_AFTER_MISS);
+        self.returns_bundles_until = self.progress() + PROGRESS_AFTER_MISS;
     }
 
-    /// Counts decided requests like entries, since scripts that only read would never end the return of bundles.
-    pub(crate) fn count_warm_decisions(&mut self, led: &[Offer<'_>]) {
-        let count = led.iter().filter(|(head, _)| head.kind == Kind::Decide).count();
-        self.returns_bundles_until.0 = self.returns_bundles_until.0.saturating_sub(count as u64);
+    /// Its entries and decisions so far. Scripts that only read append nothing, and must end the return of bundles too.
+    fn progress(&self) -> u64 {
+        self.raft.last().0 + self.decisions.proposed
     }
 
     #[inline]
     pub(crate) fn has_lately_missed(&self) -> bool {
-        self.raft.last() < self.returns_bundles_until || self.has_cold_lanes()
+        self.progress() < self.returns_bundles_until || self.has_cold_lanes()
     }
 
     pub(crate) fn is_logged_bundle(&self, request: Offer<'_>) -> bool {
@@ -73,7 +72,7 @@ impl Replica {
         let needs_probe = |request @ (head, _): Offer<'_>| {
             matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide)
                 && head.reply_to != ReplyTo::Nobody
-                && head.reply_to.lane() != Lane::Step
+                && !(runtime::mutant!("locks.cold_step_holds_all") && head.reply_to.lane() == Lane::Step)
                 && !head.reply_to.is_independent()
                 && !(has_bundles && (is_bundle(request) || is_bundle_of_scripts(request)))
         };
@@ -99,10 +98,13 @@ impl Replica {
         }
     }
 
-    /// Handles a decision that has missed blocks. `missed` has the places of those commands among the `requests` that are no reads.
-    pub(crate) fn note_cold_decision(&mut self, requests: &[Offer<'_>], missed: &[usize]) {
+    /// Handles a decision that has missed blocks. Its commands are the `requests` that are no reads.
+    pub(crate) fn note_cold_decision(&mut self, requests: &[Offer<'_>], Void { missed, killed }: Void) {
         let heads =
             Vec::from_iter(requests.iter().map(|(head, _)| *head).filter(|head| head.kind != Kind::Read));
+        if let Some(place) = killed.filter(|_| !runtime::mutant!("decide.cold_outlives_kill")) {
+            self.cold_lanes().note_kill(heads[place].reply_to);
+        }
         match self.cold_lanes().note_missed(&Vec::from_iter(missed.iter().map(|place| heads[*place]))) {
             true => self.attempts = Attempts::default(),
             false => self.await_blocks(),

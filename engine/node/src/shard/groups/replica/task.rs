@@ -62,6 +62,8 @@ pub(super) struct Undecided {
     pub(super) commands: Vec<Vec<u8>>,
     pub(super) are_forwarded: bool,
     pub(super) may_span: bool,
+    /// Its only command was killed in a [void](Void) decision, and must end at once.
+    pub(super) is_killed: bool,
 }
 
 /// What a leader has decided. It holds only while the log still ends at `last` in `term`.
@@ -70,8 +72,15 @@ pub(crate) struct Decision {
     pub(crate) last: Index,
     pub(crate) unix_ms: u64,
     pub(crate) commands: Vec<Vec<u8>>,
-    /// `Ok(None)`: the machine panicked. The error has the places of the commands that have missed blocks.
-    pub(crate) decided: Result<Option<Vec<Decided>>, Vec<usize>>,
+    /// `Ok(None)`: the machine panicked.
+    pub(crate) decided: Result<Option<Vec<Decided>>, Void>,
+}
+
+/// What is known of a decision that has missed blocks, by the places of its commands.
+pub(crate) struct Void {
+    pub(super) missed: Vec<usize>,
+    /// The command that a kill has ended.
+    pub(super) killed: Option<usize>,
 }
 
 /// A task that has paused.
