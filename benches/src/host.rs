@@ -10,13 +10,13 @@ pub fn cpu_time(process: u32) -> anyhow::Result<Duration> {
 }
 
 /// The CPU time of each thread of a process, in nanoseconds. [`cpu_time`] counts only hundredths of a second.
-pub struct ThreadTimes(u32, std::collections::HashMap<std::ffi::OsString, u64>);
+pub struct ThreadTimes(u32, std::collections::HashMap<u32, u64>);
 
 impl ThreadTimes {
     pub fn of(process: u32) -> anyhow::Result<ThreadTimes> {
         let time_of = |thread: std::fs::DirEntry| {
             let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            Some((thread.file_name(), text.split(' ').next()?.parse().ok()?))
+            Some((thread.file_name().to_str()?.parse().ok()?, text.split(' ').next()?.parse().ok()?))
         };
         let threads = std::fs::read_dir(format!("/proc/{process}/task"))?;
         let times = ThreadTimes(process, threads.flatten().filter_map(time_of).collect());
@@ -30,6 +30,25 @@ impl ThreadTimes {
         let used = now.iter().map(|(thread, time)| time.saturating_sub(*self.1.get(thread).unwrap_or(&0)));
         Ok(Duration::from_nanos(used.sum()))
     }
+
+    /// The seconds that each of some threads has used since.
+    pub fn seconds_of(&self, threads: &[u32]) -> anyhow::Result<Vec<f64>> {
+        let now = ThreadTimes::of(self.0)?.1;
+        let used = |thread| Some((now.get(thread)? - self.1.get(thread)?) as f64 / 1e9);
+        threads.iter().map(|thread| used(thread).context("a thread has ended")).collect()
+    }
+}
+
+/// The first thread of a process with a name. The threads that it starts may inherit that name.
+pub fn thread_named(process: u32, name: &str) -> anyhow::Result<u32> {
+    let has_name = |thread: &u32| {
+        std::fs::read_to_string(format!("/proc/{process}/task/{thread}/comm"))
+            .is_ok_and(|own| own.trim() == name)
+    };
+    let threads = ThreadTimes::of(process)?.1.into_keys().filter(has_name);
+    threads
+        .min_by_key(|thread| thread.wrapping_sub(process))
+        .with_context(|| format!("process {process} has no thread {name}"))
 }
 
 /// CPU time of all children of this process that have ended and been waited for.
@@ -56,6 +75,11 @@ pub fn ring_thread_cpu_time() -> anyhow::Result<Duration> {
 /// Bytes that a process has had written to disks, whatever way.
 pub fn disk_bytes(process: u32) -> anyhow::Result<u64> {
     number_in(&format!("/proc/{process}/io"), "write_bytes:")
+}
+
+/// Bytes that a process has had read from disks.
+pub fn read_bytes(process: u32) -> anyhow::Result<u64> {
+    number_in(&format!("/proc/{process}/io"), "read_bytes:")
 }
 
 /// Bytes that a process holds in memory and that are no pages of files.

@@ -87,6 +87,14 @@ enum What {
         #[command(flatten)]
         settings: peers::commands::Settings,
     },
+    /// Further tables of the page of benchmarks: data beyond memory, shards, job queues, groups and growth.
+    Tables {
+        /// Where all data goes [default: a fresh directory below the current one].
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        settings: peers::tables::Settings,
+    },
     /// Three ringraft nodes against one redis-server that syncs every write. With the defaults it takes
     /// about 20 minutes and 20 GB of disk.
     Redis {
@@ -247,6 +255,7 @@ fn main() -> anyhow::Result<ExitCode> {
     match Args::parse().what {
         What::Peers { dir, settings } => return peers::run(fresh(dir)?.path(), &settings).map(exit_code),
         What::Commands { dir, settings } => peers::commands::run(fresh(dir)?.path(), &settings)?,
+        What::Tables { dir, settings } => peers::tables::run(fresh(dir)?.path(), &settings)?,
         What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
         What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),

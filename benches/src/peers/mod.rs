@@ -6,6 +6,7 @@ pub mod commands;
 mod parts;
 mod report;
 mod servers;
+pub mod tables;
 mod turns;
 mod work;
 
@@ -14,7 +15,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::ValueEnum;
-use ringraft::cli::bench;
 use testkit::process::build_dir;
 
 use self::parts::{Part, Setup};
@@ -117,11 +117,6 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
 
 /// The rounds, the machine and the versions of a run.
 fn describe(settings: &Settings, programs: &Programs, device: &Device) -> String {
-    let machine: Vec<String> = bench::machine()
-        .iter()
-        .filter(|(name, _)| *name != "load client")
-        .map(|(name, value)| format!("{name}: {value}"))
-        .collect();
     let Settings { parts, rounds, seconds, load_max, drift_max, .. } = settings;
     let parts: String = parts
         .iter()
@@ -131,10 +126,9 @@ fn describe(settings: &Settings, programs: &Programs, device: &Device) -> String
     format!(
         "These figures come from one run of `compare peers{parts} --rounds {rounds} --seconds {} \
         --load-max {load_max} --drift-max {drift_max}`.\n`cargo build --release --features compare` builds that program. \
-        All servers and the client share one machine\n({}; disk: {}).\n{}",
+        All servers and the client share one machine\n({}).\n{}",
         seconds.as_secs_f64(),
-        machine.join("; "),
-        device.describe(),
+        report::machine(device),
         programs.describe(),
     )
 }

@@ -19,7 +19,7 @@ const POPS_MAX: u64 = KEYS * 4 / 5;
 /// The elements of one command that fills a server.
 const FILL_BATCH: u64 = 1000;
 const FILL_TIME: Duration = Duration::from_secs(60);
-const RATE_LIMITER: &str = "local calls = redis.call('INCR', KEYS[1]) \
+pub(super) const RATE_LIMITER: &str = "local calls = redis.call('INCR', KEYS[1]) \
     if calls == 1 then redis.call('EXPIRE', KEYS[1], 60) end return calls";
 
 /// The data at the start of a run.

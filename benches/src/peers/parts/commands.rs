@@ -63,7 +63,10 @@ fn start(setup: &Setup<'_>) -> anyhow::Result<Sides> {
         sides.push((THREADED.into(), Box::new(Threaded::start(program, &setup.new_dir()?, threads)?)));
     }
     if let Some(program) = setup.programs.path(KVROCKS) {
-        sides.push((KVROCKS.name.into(), Box::new(Single::kvrocks(program, &setup.new_dir()?)?)));
+        sides.push((
+            KVROCKS.name.into(),
+            Box::new(Single::kvrocks(Vec::new(), program, &setup.new_dir()?, "")?),
+        ));
     }
     Ok(sides)
 }

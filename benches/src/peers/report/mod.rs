@@ -16,3 +16,13 @@ pub(super) struct Report {
     pub(super) setting: String,
     pub(super) sections: Vec<Section>,
 }
+
+/// The facts of this machine and of its disk.
+pub(super) fn machine(device: &crate::disk::Device) -> String {
+    let machine: Vec<String> = ringraft::cli::bench::machine()
+        .iter()
+        .filter(|(name, _)| *name != "load client")
+        .map(|(name, value)| format!("{name}: {value}"))
+        .collect();
+    format!("{}; disk: {}", machine.join("; "), device.describe())
+}

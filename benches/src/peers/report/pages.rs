@@ -46,6 +46,29 @@ pub(crate) fn write_into(report: &Report, checkout: &Path) -> anyhow::Result<()>
     write(&checkout.join(BENCHMARKS.path), &benchmarks)
 }
 
+/// The page of benchmarks with `body` between the marks of a table.
+fn with_table(checkout: &Path, name: &str, body: &str) -> anyhow::Result<String> {
+    let (path, start, end) = (
+        checkout.join(BENCHMARKS.path),
+        format!("<!-- table {name} -->"),
+        format!("<!-- end of table {name} -->"),
+    );
+    let text = std::fs::read_to_string(&path).with_context(|| format!("--write: {}", path.display()))?;
+    let (before, after) = (text.split_once(&start))
+        .and_then(|(before, rest)| Some((before, rest.split_once(&end)?.1)))
+        .with_context(|| format!("--write: {} lacks the lines `{start}` and `{end}`", path.display()))?;
+    Ok(format!("{before}{start}\n\n{body}\n{end}{after}"))
+}
+
+/// Checks that a checkout has a place for a table.
+pub(crate) fn check_table(checkout: &Path, name: &str) -> anyhow::Result<()> {
+    with_table(checkout, name, "").map(drop)
+}
+
+pub(crate) fn write_table(checkout: &Path, name: &str, body: &str) -> anyhow::Result<()> {
+    write(&checkout.join(BENCHMARKS.path), &with_table(checkout, name, body)?)
+}
+
 /// Writes a page and its plots into `dir`, and returns the page's path.
 pub(crate) fn write_alone(report: &Report, dir: &Path) -> anyhow::Result<PathBuf> {
     let path = dir.join("results.md");

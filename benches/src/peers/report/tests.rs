@@ -99,3 +99,18 @@ fn a_report_replaces_only_its_sections_of_the_real_pages() {
         assert!(matches!(&plots[..], [dark, light] if dark != light));
     }
 }
+
+#[test]
+fn a_table_replaces_only_the_text_between_its_marks() {
+    let page = |body: &str| {
+        format!("a\n<!-- table jobs -->\n\n{body}\n<!-- end of table jobs -->\nb\n<!-- table move -->\n")
+    };
+    let checkout = tempfile::tempdir().unwrap();
+    let path = checkout.path().join("docs/BENCHMARKS.md");
+    std::fs::create_dir(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, page("old\n")).unwrap();
+    pages::write_table(checkout.path(), "jobs", "new\n").unwrap();
+    let error = pages::write_table(checkout.path(), "move", "new\n").unwrap_err();
+    assert!(error.to_string().contains("<!-- end of table move -->"), "{error}");
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), page("new\n"));
+}

@@ -68,7 +68,8 @@ impl Programs {
     ) -> anyhow::Result<Programs> {
         let server = find_ringraft().map_err(anyhow::Error::msg)?;
         let commit = commit(&server).unwrap_or_else(|| "unknown".to_owned());
-        let ours = format!("ringraft {} (commit {commit})", version(&server)?);
+        let build = server.parent().and_then(Path::file_name).unwrap_or_default().display();
+        let ours = format!("ringraft {} (commit {commit}, build `{build}`)", version(&server)?);
         let mut programs = Programs { paths: BTreeMap::new(), versions: vec![ours] };
         for peer in wanted.copied().collect::<BTreeSet<_>>() {
             let path = peer.find(dir, installs)?;

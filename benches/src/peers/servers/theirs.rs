@@ -111,19 +111,17 @@ pub(crate) struct Single {
 }
 
 impl Single {
-    /// Starts Kvrocks with a synced log.
-    pub(crate) fn kvrocks(program: &Path, dir: &Path) -> anyhow::Result<Single> {
-        let args = "--bind 127.0.0.1 --port {port} --rocksdb.write_options.sync yes --dir {dir}"
-            .split(' ')
-            .map(String::from);
-        Single::named(
-            &NamedServer {
-                name: "kvrocks".into(),
-                words: [program.display().to_string()].into_iter().chain(args).collect(),
-            },
-            dir,
-            1,
-        )
+    /// Starts Kvrocks with a synced log and further flags, behind the `words` of a launcher.
+    pub(crate) fn kvrocks(
+        mut words: Vec<String>,
+        program: &Path,
+        dir: &Path,
+        flags: &str,
+    ) -> anyhow::Result<Single> {
+        let usual = "--bind 127.0.0.1 --port {port} --rocksdb.write_options.sync yes --dir {dir}";
+        words.push(program.display().to_string());
+        words.extend(usual.split(' ').chain(flags.split_whitespace()).map(String::from));
+        Single::named(&NamedServer { name: "kvrocks".into(), words }, dir, 1)
     }
 
     pub(crate) fn named(

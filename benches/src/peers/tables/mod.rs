@@ -1,0 +1,123 @@
+//! `compare tables`: the tables of the page of benchmarks that need clusters of their own.
+
+mod control_group;
+mod figures;
+mod groups;
+mod growth;
+mod jobs;
+mod lab;
+mod shards;
+mod site;
+mod store;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Error, Result, ensure};
+use clap::ValueEnum;
+use testkit::process::build_dir;
+
+use self::figures::Figures;
+use self::lab::{Lab, Scope};
+use super::report::{machine, pages};
+use super::servers::programs::{BENCHMARK, KVROCKS, Peer, Programs, VALKEY};
+use crate::disk::Device;
+
+/// The flags of `compare tables`.
+#[derive(clap::Args)]
+pub struct Settings {
+    /// Tables to measure.
+    #[arg(value_enum, required = true)]
+    tables: Vec<Table>,
+    #[command(flatten)]
+    scope: Scope,
+    /// Where micromamba installs the pinned peers [default: `peers` beside this program].
+    #[arg(long, value_name = "DIR")]
+    peers: Option<PathBuf>,
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout.
+    #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
+    write: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Table {
+    /// Events in JSON of eight times the memory, beside Kvrocks. Needs root.
+    Store,
+    /// The same with values that do not compress. Needs root.
+    Noise,
+    /// The same with values of 1 MB. Needs root.
+    Large,
+    /// A quarter of that data expires at once. Needs root.
+    Expiry,
+    /// One of three nodes with that data loses its disk. Needs root.
+    Replace,
+    /// Eight shards over one, each held to a share of a core. Needs root.
+    Shards,
+    /// BullMQ, Celery and Sidekiq beside Valkey with two replicas.
+    Jobs,
+    /// Three nodes with 16 groups beside three with one.
+    Groups,
+    /// A slot move beside a steady load.
+    Move,
+    /// Three nodes become nine, and lose one.
+    Growth,
+    /// Nine nodes over three, each held to a share of a core. Needs root.
+    Nodes,
+    /// Fifty nodes rest, restart in turn, and lose a zone.
+    Fifty,
+}
+
+impl Table {
+    fn name(self) -> String {
+        self.to_possible_value().expect("no table is hidden").get_name().to_owned()
+    }
+
+    fn peers(self) -> &'static [Peer] {
+        match self {
+            Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
+            Table::Shards | Table::Groups => &[BENCHMARK],
+            Table::Jobs => &[VALKEY],
+            _ => &[],
+        }
+    }
+
+    fn measure(self, lab: &Lab<'_>) -> Result<Figures> {
+        match self {
+            Table::Store => store::beside_kvrocks(lab, &store::events()),
+            Table::Noise => store::beside_kvrocks(lab, &store::noise(1000)),
+            Table::Large => store::beside_kvrocks(lab, &store::noise(1_000_000)),
+            Table::Expiry => store::expiry(lab),
+            Table::Replace => store::replace(lab),
+            Table::Shards => shards::measure(lab),
+            Table::Jobs => jobs::measure(lab),
+            Table::Groups => groups::measure(lab),
+            Table::Move => growth::slot_move(lab),
+            Table::Growth => growth::three_to_nine(lab),
+            Table::Nodes => growth::nine_over_three(lab),
+            Table::Fifty => growth::fifty(lab),
+        }
+    }
+}
+
+/// Measures each table in `dir`, prints it, and writes it into its place.
+pub fn run(dir: &Path, Settings { tables, scope, peers, write }: &Settings) -> Result<()> {
+    let peers = peers.clone().unwrap_or(build_dir().map_err(Error::msg)?.join("peers"));
+    if let Some(checkout) = write {
+        tables.iter().try_for_each(|table| pages::check_table(checkout, &table.name()))?;
+    }
+    for table in tables {
+        let (name, programs) = (table.name(), Programs::find(&peers, table.peers().iter(), true)?);
+        let figures = table.measure(&Lab { dir, programs: &programs, scope })?;
+        ensure!(!figures.is_empty(), "--only matches no load of the table {name}");
+        let text = format!(
+            "{}\nThis is `compare tables {name} --rounds {} --scale {}`. {}\nAll ran on one machine ({}).\n",
+            figures.text(),
+            scope.rounds,
+            scope.scale,
+            programs.describe(),
+            machine(&Device::of(dir)?),
+        );
+        println!("{text}");
+        write.iter().try_for_each(|checkout| pages::write_table(checkout, &name, &text))?;
+    }
+    Ok(())
+}

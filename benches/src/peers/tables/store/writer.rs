@@ -1,0 +1,144 @@
+//! One connection that writes batches of keys, beside one that reads a hot key.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use testkit::client::{Client, Value};
+use testkit::poll;
+
+use crate::peers::tables::figures::Figures;
+use crate::peers::tables::site::await_compactions;
+use crate::{host, keyspace};
+
+const BATCH_BYTES: usize = 400_000;
+const ANSWER_TIME: Duration = Duration::from_secs(120);
+const READ_GAP: Duration = Duration::from_millis(5);
+
+/// A running server.
+pub(super) struct Target {
+    pub(super) name: &'static str,
+    pub(super) address: SocketAddr,
+    pub(super) process: u32,
+    pub(super) dir: PathBuf,
+}
+
+/// A phase of writes.
+pub(super) struct Writes<'v> {
+    pub(super) name: &'static str,
+    pub(super) values: &'v [Vec<u8>],
+    /// The highest pace.
+    pub(super) bytes_per_second: f64,
+    pub(super) expires_ms: Option<u128>,
+}
+
+impl Writes<'_> {
+    pub(super) fn load(values: &[Vec<u8>]) -> Writes<'_> {
+        Writes { name: "load", values, bytes_per_second: f64::INFINITY, expires_ms: None }
+    }
+
+    /// Returns the bytes of the values, and the time of the longest batch.
+    fn send(&self, client: &mut Client, mut numbers: impl Iterator<Item = u64>) -> Result<(f64, Duration)> {
+        let (value_bytes, expires) = (self.values[0].len(), self.expires_ms.map(|ms| ms.to_string()));
+        let (began, mut bytes, mut longest) = (Instant::now(), 0.0, Duration::ZERO);
+        let mut random = fastrand::Rng::with_seed(2);
+        loop {
+            let keys =
+                Vec::from_iter(numbers.by_ref().take(BATCH_BYTES.div_ceil(value_bytes)).map(keyspace::key));
+            if keys.is_empty() {
+                return Ok((bytes, longest));
+            }
+            let pairs =
+                keys.iter().map(|key| [key.as_bytes(), &self.values[random.usize(..self.values.len())]]);
+            let commands: Vec<Vec<&[u8]>> = match &expires {
+                Some(ms) => {
+                    pairs.map(|[key, value]| vec![b"SET", key, value, b"PXAT", ms.as_bytes()]).collect()
+                }
+                None => vec![std::iter::once(&b"MSET"[..]).chain(pairs.flatten()).collect()],
+            };
+            let sent = Instant::now();
+            let refusal = client.pipeline(&commands)?.into_iter().find(|reply| reply.error_code().is_some());
+            ensure!(refusal.is_none(), "a write gets {refusal:?}");
+            (bytes, longest) = (bytes + (keys.len() * value_bytes) as f64, longest.max(sent.elapsed()));
+            std::thread::sleep(
+                Duration::from_secs_f64(bytes / self.bytes_per_second).saturating_sub(began.elapsed()),
+            );
+        }
+    }
+}
+
+impl Target {
+    /// Sets the keys of some numbers. The costs include the compactions that follow.
+    pub(super) fn write(
+        &self,
+        writes: &Writes<'_>,
+        numbers: impl Iterator<Item = u64>,
+        figures: &mut Figures,
+    ) -> Result<()> {
+        let mut add = |row: &str, figure| figures.add(&format!("{}: {row}", writes.name), self.name, figure);
+        let mut client = Client::connect(self.address, ANSWER_TIME)?;
+        let (written, cpu, began) =
+            (host::disk_bytes(self.process)?, host::cpu_time(self.process)?, Instant::now());
+        let ((bytes, longest), longest_read_ms) = self.beside_reader(|| writes.send(&mut client, numbers))?;
+        add("MiB a second", bytes / f64::from(1 << 20) / began.elapsed().as_secs_f64());
+        add("longest write in ms", millis(longest));
+        add("longest hot GET in ms", longest_read_ms);
+        await_compactions(&[self.process])?;
+        add("bytes written per byte", (host::disk_bytes(self.process)? - written) as f64 / bytes);
+        add(
+            "seconds of CPU per GiB",
+            (host::cpu_time(self.process)? - cpu).as_secs_f64() * f64::from(1 << 30) / bytes,
+        );
+        Ok(())
+    }
+
+    /// The result of some work, and the milliseconds of the longest GET of a hot key meanwhile.
+    pub(super) fn beside_reader<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<(R, f64)> {
+        let (mut client, (working, ended)) = (Client::connect(self.address, ANSWER_TIME)?, channel::<()>());
+        client.line("SET hot 1")?;
+        let reader = std::thread::spawn(move || {
+            let mut longest = Duration::ZERO;
+            while ended.recv_timeout(READ_GAP) == Err(RecvTimeoutError::Timeout) {
+                let (sent, reply) = (Instant::now(), client.line("GET hot")?);
+                ensure!(matches!(reply, Value::Bulk(_)), "the hot key gives {reply:?}");
+                longest = longest.max(sent.elapsed());
+            }
+            Ok(millis(longest))
+        });
+        let result = work()?;
+        drop(working);
+        Ok((result, reader.join().expect("reading does not panic")?))
+    }
+
+    /// Waits until a server that was killed gives a loaded key again.
+    pub(super) fn note_first_read(&self, killed: Instant, figures: &mut Figures) -> Result<()> {
+        let read = || Client::connect(self.address, ANSWER_TIME)?.line(&format!("GET {}", keyspace::key(7)));
+        let is_back = poll::until(killed + ANSWER_TIME, || matches!(read(), Ok(Value::Bulk(_))));
+        ensure!(is_back, "after its kill {} gives {:?}", self.name, read());
+        figures.add("first GET after a kill, in ms", self.name, millis(killed.elapsed()));
+        Ok(())
+    }
+
+    /// The disk space of its files whose names have an ending.
+    pub(super) fn disk_bytes(&self, ending: &str) -> f64 {
+        bytes_below(&self.dir, ending) as f64
+    }
+}
+
+/// A file that is removed meanwhile counts as empty.
+fn bytes_below(path: &Path, ending: &str) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path(), ending)).sum(),
+        Err(_) if path.to_string_lossy().ends_with(ending) => {
+            path.metadata().map_or(0, |file| 512 * file.blocks())
+        }
+        Err(_) => 0,
+    }
+}
+
+fn millis(time: Duration) -> f64 {
+    1000.0 * time.as_secs_f64()
+}
