@@ -98,6 +98,18 @@ pub fn settled_mib(processes: [u32; 2]) -> anyhow::Result<[f64; 2]> {
     Ok([first?, second?])
 }
 
+/// Whether something is so within a time. It looks every two milliseconds, so that the wait can be measured.
+pub fn comes_true(time: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + time;
+    while !is_so() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    true
+}
+
 /// The number behind `name` on a line of its own.
 fn number_in(path: &str, name: &str) -> anyhow::Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| path.to_owned())?;

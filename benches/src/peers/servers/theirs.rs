@@ -2,15 +2,14 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::time::Instant;
 
 use anyhow::{Error, ensure};
 use testkit::client::{Client, Value};
-use testkit::poll;
 use testkit::process::{Process, Redis, Spec, free_ports};
 
 use super::Server;
 use crate::cell::APPLY_TIME;
+use crate::host::comes_true;
 use crate::redis::{LEADERS_TIME, REDIS_ARGS};
 
 /// Replicas get their first copy at once, and are never dropped for lagging.
@@ -145,7 +144,7 @@ impl Single {
         let process = Process::start(spec).map_err(Error::msg)?;
         let answers =
             || Client::connect(address, LEADERS_TIME).and_then(|mut client| client.line("PING")).is_ok();
-        ensure!(poll::until(Instant::now() + LEADERS_TIME, answers), process.explain("does not answer PING"));
+        ensure!(comes_true(LEADERS_TIME, answers), process.explain("does not answer PING"));
         Ok(Single { address, process })
     }
 }
@@ -174,7 +173,7 @@ mod tests {
         server.set_turn(false);
         let stands =
             || std::fs::read_to_string(format!("/proc/{}/stat", processes[0])).unwrap().contains(") T ");
-        assert!(poll::until(Instant::now() + APPLY_TIME, stands));
+        assert!(comes_true(APPLY_TIME, stands));
         server.set_turn(true);
         assert_eq!(keyspace::count(address).unwrap(), 0);
     }

@@ -1,12 +1,13 @@
 //! Limits on the CPU and the memory of servers, by control groups of version 1.
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 /// The CPU that a group gets in each period. It is short, so that a held thread acts like a slow core.
 const QUOTA_US: u32 = 1000;
+const PREFIX: &str = "ringraft-compare-";
 
 /// A group below that of this process. Drop it after its members have ended.
 pub(super) struct ControlGroup(PathBuf);
@@ -20,9 +21,11 @@ impl ControlGroup {
         let mut groups = all.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let (_, own) =
             groups.find(|(names, _)| names.split(',').any(|name| name == controller)).with_context(needs)?;
-        let path = format!("/sys/fs/cgroup/{controller}{own}/ringraft-compare-{}", fastrand::u32(..));
+        let parent = PathBuf::from(format!("/sys/fs/cgroup/{controller}{own}"));
+        remove_orphans(&parent);
+        let path = parent.join(format!("{PREFIX}{}-{}", std::process::id(), fastrand::u32(..)));
         std::fs::create_dir(&path).with_context(needs)?;
-        Ok(ControlGroup(path.into()))
+        Ok(ControlGroup(path))
     }
 
     fn with(self, name: &str, value: impl Display) -> Result<ControlGroup> {
@@ -62,6 +65,17 @@ impl Drop for ControlGroup {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir(&self.0) {
             eprintln!("{} stays: {error}", self.0.display());
+        }
+    }
+}
+
+/// Removes the groups that interrupted runs have left behind.
+fn remove_orphans(parent: &Path) {
+    for group in std::fs::read_dir(parent).into_iter().flatten().flatten() {
+        let name = group.file_name();
+        let owner = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split_once('-'));
+        if owner.is_some_and(|(process, _)| !Path::new("/proc").join(process).exists()) {
+            drop(ControlGroup(group.path()));
         }
     }
 }

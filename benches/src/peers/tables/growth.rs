@@ -58,10 +58,11 @@ pub(super) fn three_to_nine(lab: &Lab<'_>) -> Result<Figures> {
 
         let (seconds, _) = site.beside_load(load, |site| {
             site.cluster.kill(9);
+            wait("the first move", || Ok(!items(&site.status(1)?["placing"]["moves"]).is_empty()))?;
             wait("new replicas", || Ok(holdings(site, "bytes")?.get(8).is_none_or(|bytes| *bytes == 0.0)))
         })?;
         figures.note("MiB of a node that is lost", held.get(8).context("node 9 has not joined")? / MIB);
-        figures.note("seconds until they are made anew, with `--replace-after 5s`", seconds);
+        figures.note("seconds in which they are made anew", seconds);
     }
     Ok(figures)
 }
@@ -107,6 +108,7 @@ pub(super) fn fifty(lab: &Lab<'_>) -> Result<Figures> {
         let ((), served) =
             site.beside_load(load, |site| (2..=50).try_for_each(|id| site.restart(id, &[])))?;
         figures.note("failed requests while 49 nodes restart in turn", served.failed);
+        figures.note("requests that were never sent", served.unsent);
         site.lose_zone();
         let seconds = wait("all groups", || site.tool("status --check --wait 2m").map(|_| true))?;
         figures.note("seconds until all groups serve without a zone", seconds);
@@ -126,6 +128,7 @@ fn calm_load(site: &mut Site, load: (&str, &[u16])) -> Result<Served> {
 
 fn note_latencies(figures: &mut Figures, before: &Served, during: &Served) {
     figures.note("failed requests meanwhile", during.failed);
+    figures.note("requests that were never sent", during.unsent);
     figures.note("99th percentile in ms before", before.p99_ms);
     figures.note("99th percentile in ms meanwhile", during.p99_ms);
 }

@@ -32,7 +32,7 @@ impl Worker {
         };
         let mut command = Command::new(program);
         command.args(args).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/jobs"));
-        command.env("RINGRAFT_NODE_PACKAGES", target.join("node"));
+        command.env("RINGRAFT_NODE_PACKAGES", target.join("node")).env("CONCURRENCY", "64");
         command.env("REDIS_URL", format!("redis://{server}")).env("QUEUE", &queue);
         let text =
             output(&mut command).context("a worker has failed; `.ci/run tests` installs the workers")?;

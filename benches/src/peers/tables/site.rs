@@ -29,6 +29,8 @@ pub(super) struct Served {
     pub(super) rate: f64,
     pub(super) p99_ms: f64,
     pub(super) failed: f64,
+    /// Requests that were due at a fixed rate, and never sent.
+    pub(super) unsent: f64,
 }
 
 impl Served {
@@ -38,7 +40,9 @@ impl Served {
             report.pointer(path).and_then(Json::as_f64).with_context(|| format!("no {path} in {report}"))
         };
         let failures = ["errors", "outcome_unknown"].into_iter().filter_map(|kind| report[kind].as_object());
+        ensure!(report["gave_up"].is_null(), "ringraft bench has given up: {}", report["gave_up"]);
         Ok(Served {
+            unsent: report["open_loop"]["unsent"].as_f64().unwrap_or(0.0),
             requests: figure("/requests")?,
             rate: figure("/requests_per_second")?,
             p99_ms: figure("/latency/p99_us")? / 1000.0,

@@ -3,9 +3,10 @@
 mod writer;
 
 use std::path::Path;
+use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Error, Result};
+use anyhow::{Context, Error, Result, ensure};
 use fastrand::Rng;
 use testkit::process::{Options, Place};
 
@@ -13,7 +14,7 @@ use self::writer::{Target, Writes};
 use super::control_group::ControlGroup;
 use super::figures::Figures;
 use super::lab::Lab;
-use super::site::{Site, options, output, wait};
+use super::site::{Site, options, wait};
 use crate::host;
 use crate::peers::servers::Server;
 use crate::peers::servers::programs::KVROCKS;
@@ -175,11 +176,17 @@ pub(super) fn replace(lab: &Lab<'_>) -> Result<Figures> {
         site.launch(3, &[])?;
         let mut add =
             site.command(&format!("member add 3={} --wait 10h", site.cluster.peer_address(3)), &[1]);
-        let adding = std::thread::spawn(move || wait("the new node", || output(&mut add).map(|_| true)));
+        let (mut adding, began, mut took) =
+            (add.stdout(Stdio::null()).spawn()?, Instant::now(), Duration::ZERO);
         // The three nodes share one machine.
         let writes = Writes { name: "meanwhile", bytes_per_second: OVERWRITE_BYTES_PER_SECOND / 4.0, ..load };
-        first_node(&site).write(&writes, drawn(keys).take_while(|_| !adding.is_finished()), &mut figures)?;
-        figures.note("seconds until the new node votes", adding.join().expect("waiting does not panic")?);
+        let numbers = drawn(keys).take_while(|_| matches!(adding.try_wait(), Ok(None)));
+        let written =
+            first_node(&site).write(&writes, numbers.inspect(|_| took = began.elapsed()), &mut figures);
+        let status = adding.kill().and_then(|()| adding.wait())?;
+        written?;
+        ensure!(status.success(), "member add: {status}");
+        figures.note("seconds until the new node votes", took.as_secs_f64());
     }
     Ok(figures)
 }

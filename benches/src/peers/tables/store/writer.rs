@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use testkit::client::{Client, Value};
-use testkit::poll;
 
 use crate::peers::tables::figures::Figures;
 use crate::peers::tables::site::await_compactions;
@@ -116,7 +115,7 @@ impl Target {
     /// Waits until a server that was killed gives a loaded key again.
     pub(super) fn note_first_read(&self, killed: Instant, figures: &mut Figures) -> Result<()> {
         let read = || Client::connect(self.address, ANSWER_TIME)?.line(&format!("GET {}", keyspace::key(7)));
-        let is_back = poll::until(killed + ANSWER_TIME, || matches!(read(), Ok(Value::Bulk(_))));
+        let is_back = host::comes_true(ANSWER_TIME, || matches!(read(), Ok(Value::Bulk(_))));
         ensure!(is_back, "after its kill {} gives {:?}", self.name, read());
         figures.add("first GET after a kill, in ms", self.name, millis(killed.elapsed()));
         Ok(())
