@@ -51,7 +51,7 @@ pub(crate) struct ColdLanes {
     /// The first request of each lane that is offered again, and the number of its loads.
     woken: BTreeMap<LaneName, (ReplyTo, u8)>,
     has_loaded: bool,
-    /// Some request has come from outside this node's own lane. Until then none could pass, so none is probed.
+    /// Some request has come from outside this node's own lane. Until then none could pass, so they are probed only after a miss.
     has_other_lanes: bool,
     /// One for each request at the front of the group's queue. They affect speed only.
     warmths: VecDeque<(ReplyTo, Warmth)>,
@@ -120,6 +120,7 @@ impl ColdLanes {
     pub(crate) fn choose_probes(
         &mut self,
         requests: &[Offer<'_>],
+        has_lately_missed: bool,
         needs_probe: impl Fn(Offer<'_>) -> bool,
     ) -> Vec<usize> {
         let (mut places, mut end, mut starved) = (Vec::new(), WINDOW, None);
@@ -135,7 +136,8 @@ impl ColdLanes {
             }
             let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.loads);
             self.has_other_lanes |= name != (None, Lane::Node);
-            if starved == Some(name) || !self.has_other_lanes || !needs_probe(request) {
+            if starved == Some(name) || !(self.has_other_lanes || has_lately_missed) || !needs_probe(request)
+            {
                 self.warmths[place].1 = Warmth::Warm;
             } else if to.lane() != Lane::Step && self.lanes.get(&name).is_some_and(is_far_behind) {
                 self.warmths[place].1 = Warmth::Cold;

@@ -60,7 +60,7 @@ impl Replica {
 
     /// Finds the warmth of the first requests, unless the task for that pauses.
     pub(crate) fn probe_requests(&mut self, requests: &[Offer<'_>], level: Level, lookups: &Lookups) {
-        let has_bundles = self.machine.has_bundles();
+        let (has_bundles, has_lately_missed) = (self.machine.has_bundles(), self.has_lately_missed());
         // The result of a task is used first, since another pause would void or delay it.
         let has_result = matches!(self.task, TaskState::Ended) || self.decisions.ready.is_some();
         let lanes = self.cold_lanes();
@@ -76,7 +76,7 @@ impl Replica {
                 && !head.reply_to.is_independent()
                 && !(has_bundles && (is_bundle(request) || is_bundle_of_scripts(request)))
         };
-        let places = lanes.choose_probes(requests, needs_probe).into_iter();
+        let places = lanes.choose_probes(requests, has_lately_missed, needs_probe).into_iter();
         let probes = Vec::from_iter(places.map(|at| (at, requests[at].0.kind, encoded(requests[at].1))));
         if probes.is_empty() {
             return;
