@@ -33,24 +33,24 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
-    /// Also write the tables into docs/BENCHMARKS.md of this checkout.
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`, `expiry`, `replace` and `jobs`.
     #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
     write: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Table {
-    /// Events in JSON of eight times the memory, beside Kvrocks. Needs root.
+    /// Events in JSON of eight times the memory, beside Kvrocks. Needs root and cgroups v1.
     Store,
-    /// The same with values that do not compress. Needs root.
+    /// The same with values that do not compress. Needs root and cgroups v1.
     Noise,
-    /// The same with values of 1 MB. Needs root.
+    /// The same with values of 1 MB. Needs root and cgroups v1.
     Large,
-    /// A quarter of that data expires at once. Needs root.
+    /// A quarter of that data expires at once. Needs root and cgroups v1.
     Expiry,
-    /// One of three nodes with that data loses its disk. Needs root.
+    /// One of three nodes with that data loses its disk. Needs root and cgroups v1.
     Replace,
-    /// Eight shards over one, each held to a share of a core. Needs root.
+    /// Eight shards over one, each held to a share of a core. Needs root and cgroups v1.
     Shards,
     /// BullMQ, Celery and Sidekiq beside Valkey with two replicas.
     Jobs,
@@ -60,7 +60,7 @@ enum Table {
     Move,
     /// Three nodes become nine, and lose one.
     Growth,
-    /// Nine nodes over three, each held to a share of a core. Needs root.
+    /// Nine nodes over three, each held to a share of a core. Needs root and cgroups v1.
     Nodes,
     /// Fifty nodes rest, restart in turn, and lose a zone.
     Fifty,

@@ -228,7 +228,10 @@ impl Report {
         });
         let saturated = self.open_loop.filter(|open| open.saturated).map(|open| {
             let [answered, offered] = [self.requests_per_second, open.per_second].map(whole);
-            format!("SATURATED: {offered} per second were not kept, and {answered} were served")
+            let lag = latency(Duration::from_micros(open.lag_max_us));
+            format!(
+                "SATURATED: {offered} per second were not kept: {answered} were served, up to {lag} behind"
+            )
         });
         let gave_up = self.gave_up.as_ref().map(|why| format!("GIVEN UP: {why}"));
         let wrong = self.verified.as_ref().filter(|verified| !verified.clean).map(Verified::sentence);
