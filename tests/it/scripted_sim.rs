@@ -1099,3 +1099,8 @@ fn a_kill_ends_no_equal_script() {
 fn a_cold_transaction_holds_up_no_group() {
     on_many_seeds(cold_scripts::a_cold_transaction_holds_up_no_group);
 }
+
+#[test]
+fn a_kill_outlasts_the_attempts_of_its_script() {
+    on_many_seeds(spanning_scripts::a_kill_outlasts_the_attempts_of_its_script);
+}

@@ -200,6 +200,11 @@ impl<R> Task<R> {
         self.divisor = OFTEN;
     }
 
+    /// Whether it has a kill that no script has taken.
+    pub fn has_open_kill(&self) -> bool {
+        self.order == Order::Kill
+    }
+
     /// Has the script end that the task runs, or else its next one.
     pub fn kill(&mut self) {
         self.order = Order::Kill;

@@ -12,7 +12,7 @@ use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
     failover_scripts, full_disks, grey_scripts, group_state_scripts, limit_scripts, long_work,
     message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts,
-    stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -98,6 +98,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("write.loads_after_commit", "the blocks of a write are loaded only when it holds up its group"),
     ("clock.first_time_is_late", "after a start, commands that need the time wait for half a second"),
     ("locks.cold_step_holds_all", "a step of a transaction that misses a block holds up its group"),
+    ("decide.foreign_outlives_kill", "a killed script runs again because it has met a key of another group"),
+    ("borrowing.kill_lost_between_passes", "a kill between two passes of a script is lost"),
     ("decide.cold_holds_all", "a script that misses a block holds up its group"),
     ("write.cold_outlives_fence", "a cold request is led after its origin has sent it again"),
     ("decide.cold_outlives_kill", "a killed script runs again because it has missed a block"),
@@ -408,6 +410,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("write.loads_after_commit", cold_scripts::writes_load_their_blocks_before_they_commit),
     ("clock.first_time_is_late", clock_scripts::the_first_time_comes_with_the_members),
     ("locks.cold_step_holds_all", cold_scripts::a_cold_transaction_holds_up_no_group),
+    ("decide.foreign_outlives_kill", spanning_scripts::a_kill_outlasts_the_attempts_of_its_script),
+    ("borrowing.kill_lost_between_passes", spanning_scripts::a_kill_outlasts_the_attempts_of_its_script),
     ("decide.cold_holds_all", cold_scripts::every_cold_request_holds_up_only_its_connection),
     ("write.cold_outlives_fence", cold_scripts::cold_requests_are_not_doubled),
     ("decide.cold_outlives_kill", cold_scripts::a_killed_cold_script_does_not_run_again),

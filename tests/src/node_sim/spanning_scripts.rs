@@ -72,3 +72,29 @@ pub fn a_dead_coordinator_leaves_all_or_nothing(mut random: Rng, trace: Trace) {
     }
     script.end();
 }
+
+/// A SCRIPT KILL that is answered with OK ends the script, also if that was about to become a transaction or to make another pass.
+pub fn a_kill_outlasts_the_attempts_of_its_script(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.groups, profile.work_unit_us) = (2, 20);
+        (profile.links.delay_us, profile.links.jitter_us, profile.links.lost_per_mille) = (50, 0, 0);
+    });
+    (0..16).for_each(|key| script.put(0, &format!("k{key}"), &"x".repeat(1000)));
+    let lines = [
+        "EVAL \"pcall(redis.call,'GET','b') while true do end\" 1 a",
+        // The first pass guesses that the key is missing, and pauses behind the script.
+        "MULTI\r\nEVAL \"while redis.call('EXISTS','k'..2) == 1 do end\" 0\r\nLCS k0 k3 LEN\r\nEXEC",
+        "EVAL \"for i=0,1e9 do local n=#redis.call('GET','k'..i%16) end\" 2 a b",
+    ];
+    for line in lines {
+        script.send_aside(0, line);
+        script.pass(random.u64(..20_000));
+        let kill =
+            |script: &mut Script| script.ask_at_once(0, "SCRIPT KILL") == Some(Value::Simple("OK".into()));
+        script.wait("a script to kill", kill);
+        script.pass(1_500_000);
+        let runs_on = kill(&mut script);
+        script.claim(!runs_on, &format!("{line} runs on"));
+    }
+    script.end();
+}

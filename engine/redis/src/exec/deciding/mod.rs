@@ -30,7 +30,7 @@ use crate::exec::calls::CallStatistics;
 use crate::exec::carrying::{Carrying, MONITORED_BYTES_MAX, Ranking};
 use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
-use crate::exec::scripts::{Budget, Functions, Scripts, Source, time_ms};
+use crate::exec::scripts::{Budget, Functions, Scripts, Source, Stopped, time_ms};
 use crate::exec::users::User;
 use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute, execute_call};
 use crate::spec::{Mark, Registry};
@@ -409,7 +409,10 @@ impl<'a, 'k> Decision<'a, 'k> {
             return reply::error(out, format_args!("ERR syntax error"));
         }
         let done = decide(self, call.db, &args, out);
-        if let Some(stopped) = self.leader.budget.stopped() {
+        if let Some(stopped) = self.leader.budget.stopped_at_end() {
+            // A killed script must not run again as a transaction.
+            self.refused
+                .take_if(|_| stopped == Stopped::Killed && !runtime::mutant!("decide.foreign_outlives_kill"));
             self.refused.get_or_insert_with(|| stopped.words("the script"));
         }
         if let Err(words) = done {

@@ -101,6 +101,14 @@ impl Budget {
         self.stopped.get()
     }
 
+    /// The same at the end of a script. A kill that came after its last look counts too, since the script may be run again.
+    pub(crate) fn stopped_at_end(&self) -> Option<Stopped> {
+        if self.began.get().is_some() && pulse::take_kill() {
+            self.stopped.set(Some(Stopped::Killed));
+        }
+        self.stopped.get()
+    }
+
     /// Stops the request's scripts for lack of memory, unless they are stopped already.
     pub(super) fn stop_for_memory(&self) {
         self.stopped.set(self.stopped.get().or(Some(Stopped::Memory(self.lua_bytes_max()))));
