@@ -227,6 +227,8 @@ impl World {
                 "group {group} answers as of entry {index}, and {next} is not committed"
             );
             let mut state = states[states.len() - 1].clone();
+            // A probe runs a command under the next id, which a change of the members may get.
+            let id = id.filter(|id| self.checks.may_be_command(group, *id));
             if let Some(command) = COMMANDS.with_borrow(|commands| commands.get(&(group, id?)).copied()) {
                 state.apply(next, command);
             }

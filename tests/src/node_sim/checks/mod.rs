@@ -267,6 +267,11 @@ impl Checks {
         self.committed.at(group, index)
     }
 
+    /// Whether an entry is a command, as far as that is known.
+    pub fn may_be_command(&self, group: GroupId, id: EntryId) -> bool {
+        self.entries.kind_of(group, id).is_none_or(|kind| kind == raft::EntryKind::Command)
+    }
+
     /// A shard had a turn.
     pub fn bounds(&self, look: &BoundsLook) {
         bounds::check(look);
