@@ -1104,3 +1104,13 @@ fn a_cold_transaction_holds_up_no_group() {
 fn a_kill_outlasts_the_attempts_of_its_script() {
     on_many_seeds(spanning_scripts::a_kill_outlasts_the_attempts_of_its_script);
 }
+
+#[test]
+fn a_merge_waits_without_writing() {
+    on_many_seeds(moving_scripts::a_merge_waits_without_writing);
+}
+
+#[test]
+fn a_slow_disk_aborts_no_transaction() {
+    on_many_seeds(cold_scripts::a_slow_disk_aborts_no_transaction);
+}

@@ -247,13 +247,13 @@ pub fn a_kill_ends_no_equal_script(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A transaction over several groups waits for the disk at its Lock or at its Prepare. The other requests of these groups go on.
+/// A transaction over several groups waits for the disk at its Lock. The other requests of these groups go on.
 pub fn a_cold_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
     let (mut script, nodes, old) = with_cold_keys_and(&mut random, trace, |profile| {
         profile.groups = 2;
     });
     // The keys `a`, `k0` and `k1` are in one group, and `b`, `k2` and `k3` in the other.
-    for cold in ["MGET k0 k2", "MSET k1 new k3 new", "RENAME k0 k2"] {
+    for cold in ["MGET k0 k2", "RENAME k1 k3"] {
         ["a", "b"].into_iter().for_each(|key| script.put(0, key, "1"));
         (0..nodes).for_each(|machine| script.disk(machine).freeze_reads_until(script.now_us() + 300 * MS));
         runtime::probe::take_marks();
@@ -266,8 +266,23 @@ pub fn a_cold_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
         script.claim(is_cold, &format!("{cold} has not waited for the disk"));
         script.pass(500 * MS);
     }
-    let values = Value::Array(vec![Value::Null, bulk("new"), bulk(&old), bulk("new")]);
-    let is_done = script.ask_at_once(0, "MGET k0 k1 k2 k3") == Some(values);
+    let values = Value::Array(vec![Value::Null, bulk(&old)]);
+    let is_done = script.ask_at_once(0, "MGET k1 k3") == Some(values);
     script.claim(is_done, "the transactions have left other values");
+    script.end();
+}
+
+/// A transaction overwrites a cold key of one group and a warm one of another. However slow the disk is, no recovery aborts it.
+pub fn a_slow_disk_aborts_no_transaction(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
+    script.put(0, "b", "old");
+    (0..nodes).for_each(|machine| script.disk(machine).freeze_reads_until(script.now_us() + 900 * MS));
+    runtime::probe::take_marks();
+    script.send_aside(0, "MSET k0 new b new");
+    script.pass(1500 * MS);
+    let is_aborted = runtime::probe::take_marks().contains_key("commit.aborted_by_recovery");
+    script.claim(!is_aborted, "a recovery has aborted the transaction");
+    let values = script.ask_at_once(0, "MGET k0 b");
+    script.claim(values == Some(Value::Array(vec![bulk("new"); 2])), "the transaction has left other values");
     script.end();
 }

@@ -395,3 +395,29 @@ pub fn scripts_keep_their_order_at_a_stopped_replica(mut random: Rng, trace: Tra
     script.change_version(origin, Version::Good);
     script.end();
 }
+
+/// A merge waits for a group whose flush hangs, so that it cannot free what a split has left. That wait writes no further entries.
+pub fn a_merge_waits_without_writing(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.regroups, profile.segment_bytes, profile.log_bytes_max) = (true, 2 << 20, 64 << 20);
+        profile.links.lost_per_mille = 0;
+    });
+    script.until_done(0, &format!("RPUSH {LIST}{}", format!(" {}", "x".repeat(300)).repeat(ELEMENTS)));
+    script.pass(2_000_000);
+    script.save(0); // the flush that hangs must not be that of the directory
+    script.pass(1_000_000);
+    script.disk(0).freeze_others_until(script.now_us() + 6_000_000);
+    script.until_done(0, "SET d 1 EX 1000");
+    script.save(0);
+    script.pass(300_000);
+    regroup(&mut script, "SPLIT 8192");
+    begin(&mut script, "MERGE 2 1");
+    let before = script.log(0).1;
+    script.pass(2_000_000);
+    let (entries, waits) = (script.log(0).1.0 - before.0, script.world.table_unrest().is_some());
+    script
+        .claim(waits && entries < 8, &format!("the merge has written {entries} entries; it waits: {waits}"));
+    await_rest(&mut script);
+    expect(&mut script, 0, "GET d", &bulk("1"));
+    script.end();
+}

@@ -528,13 +528,15 @@ impl Kv {
         }
     }
 
-    /// Only a Lock or a Prepare may wait aside, because its transaction awaits its answer. A Prepare loads the blocks for its Commit.
+    /// Only a Lock may wait aside. A recovery would abort a Prepare that waits, and later requests rely on the place of a Commit.
     fn probe_step(&self, step: &Step<'_>) {
         match step.action {
             StepAction::Lock { needs, .. } => {
                 look_at_loans(self, needs, PROBE_UNITS_MAX, |query| self.probe_read(query))
             }
-            StepAction::Prepare { body, .. } => self.look_at_changes(body),
+            StepAction::Prepare { body, .. } if runtime::mutant!("locks.cold_prepare_waits") => {
+                self.look_at_changes(body)
+            }
             _ => {}
         }
     }

@@ -32,6 +32,9 @@ const CATCHING_ROUNDS: u32 = 24;
 /// How long the step waits for its locks, and how often it asks for them.
 const PATIENCE: Duration = Duration::from_millis(200);
 const LOCK_ATTEMPTS: u32 = 16;
+/// How often a step looks whether hidden keys are freed, and the time between two looks.
+const FREEING_LOOKS_MAX: u32 = 50;
+const FREEING_LOOK_GAP: Duration = Duration::from_millis(100);
 /// The time for which an empty group stays, so that the requests on their way to it are given back by its leader.
 const EMPTY_FOR: Duration = Duration::from_millis(500);
 
@@ -92,7 +95,8 @@ impl Mover<'_> {
         }
         if taker.has_hidden_keys {
             // It frees them in the background, and would have to do so at once for keys of the same slots.
-            return self.ask([(to, Move::Take { version: taker.version, slots: 0..0 })]).await.map(drop);
+            self.ask([(to, Move::Take { version: taker.version, slots: 0..0 })]).await?;
+            return self.await_freeing().await;
         }
         if taker.slots.is_empty() && giver.ahead_ms > taker.ahead_ms + SAME_TIME_MS {
             let shift = redis::Command::Shift { ms: giver.time_ms, ahead_ms: giver.ahead_ms };
@@ -100,6 +104,18 @@ impl Mover<'_> {
         }
 
         self.move_some(&giver, &taker).await
+    }
+
+    /// Waits a while for the taking group to free its hidden keys. It only reads, since each write may cause a flush, which holds that work up.
+    async fn await_freeing(&self) -> Result<(), Trouble> {
+        for _ in 0..FREEING_LOOKS_MAX {
+            let [_, taker] = self.look().await?;
+            if !taker.has_hidden_keys || runtime::mutant!("moving.writes_while_it_waits") {
+                break;
+            }
+            self.link.sleep(FREEING_LOOK_GAP).await;
+        }
+        Ok(())
     }
 
     /// Copies the next slots, and hands them over.

@@ -11,6 +11,8 @@ use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 const WINDOW: usize = 256;
 /// After this many loads a request holds up its group, so that it ends even with a cache that is too small.
 const LOADS_MAX: u8 = 32;
+/// The same for a transaction's step, which has the keys of many requests and would use up its deadline.
+const STEP_LOADS_MAX: u8 = 6;
 /// After this many loads for one request the window narrows, since the blocks of many deep searches would evict each other.
 const WIDE_LOADS: u8 = 4;
 const NARROW_WINDOW: usize = 4;
@@ -131,7 +133,7 @@ impl ColdLanes {
                 continue;
             }
             let (loads, name) = (self.loads_of(to), lane_of(to));
-            if loads >= loads_max {
+            if loads >= loads_max || to.lane() == Lane::Step && loads >= STEP_LOADS_MAX {
                 starved = Some(name);
             }
             let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.loads);
