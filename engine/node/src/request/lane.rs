@@ -7,6 +7,11 @@ impl Lane {
         matches!(self, Lane::Ordered(_))
     }
 
+    /// Whether a request that waits holds up the later ones of its lane. Steps belong to many transactions, so they pass each other.
+    pub(crate) fn keeps_order(self) -> bool {
+        self != Lane::Step
+    }
+
     /// The same lane for all requests of a connection.
     pub(crate) fn name(self) -> Lane {
         if let Lane::Ordered(name) = self { Lane::Connection(name) } else { self }

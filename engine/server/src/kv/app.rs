@@ -152,13 +152,12 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
-            Ahead::Write(_, level, write) => match Step::decode(write) {
-                Some(step) => self.probe_step(&step),
-                None => self.probe(write, |write| self.look_at_written(write, level)),
-            },
-            Ahead::Read(query) => match Step::decode(query) {
-                Some(step) => self.probe_step(&step),
-                None => self.probe_read(query),
+            Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
+            Ahead::Read(query) => match Step::decode(query).map(|step| step.action) {
+                Some(StepAction::Lock { needs, .. }) => {
+                    look_at_loans(self, needs, PROBE_UNITS_MAX, |query| self.probe_read(query))
+                }
+                _ => self.probe_read(query),
             },
             Ahead::Victims => self.review_victims(),
             Ahead::Blocks(_, level, command) => {
@@ -525,19 +524,6 @@ impl Kv {
         {
             self.limits.set(self.tuning.limits);
             redis::rehearse_within(self, command, PROBE_UNITS_MAX);
-        }
-    }
-
-    /// Only a Lock may wait aside. A recovery would abort a Prepare that waits, and later requests rely on the place of a Commit.
-    fn probe_step(&self, step: &Step<'_>) {
-        match step.action {
-            StepAction::Lock { needs, .. } => {
-                look_at_loans(self, needs, PROBE_UNITS_MAX, |query| self.probe_read(query))
-            }
-            StepAction::Prepare { body, .. } if runtime::mutant!("locks.cold_prepare_waits") => {
-                self.look_at_changes(body)
-            }
-            _ => {}
         }
     }
 

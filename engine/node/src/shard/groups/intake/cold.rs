@@ -83,7 +83,7 @@ impl<D: Disk> Intake<'_, D> {
                 break;
             }
             let follows_new = has_cold
-                && to.lane() != Lane::Step
+                && to.lane().keeps_order()
                 && new_lanes.contains(&lane_of(to))
                 && !runtime::mutant!("write.passes_own_cold_write");
             let is_fence = request.0.kind == Kind::Control && to.lane() == Lane::Node;
@@ -109,6 +109,6 @@ impl<D: Disk> Intake<'_, D> {
         }
         runtime::mark!("write.loads_ahead");
         replica.note_miss();
-        replica.cold_lanes().add(Request { head: *head, bytes: encoded(body) });
+        replica.cold_lanes().add(self.turn.now, Request { head: *head, bytes: encoded(body) });
     }
 }

@@ -11,8 +11,8 @@ use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 const WINDOW: usize = 256;
 /// After this many loads a request holds up its group, so that it ends even with a cache that is too small.
 const LOADS_MAX: u8 = 32;
-/// The same for a transaction's step, which has the keys of many requests and would use up its deadline.
-const STEP_LOADS_MAX: u8 = 6;
+/// It does so earlier if its window has narrowed, and it has waited for one of this many parts of its time.
+const TIME_PARTS: u64 = 8;
 /// After this many loads for one request the window narrows, since the blocks of many deep searches would evict each other.
 const WIDE_LOADS: u8 = 4;
 const NARROW_WINDOW: usize = 4;
@@ -37,21 +37,36 @@ enum Blocks {
     Loaded,
 }
 
+/// How long the first request of a lane has waited aside.
+#[derive(Clone, Copy)]
+struct Wait {
+    since: Time,
+    loads: u8,
+    /// Its time is too short for more loads that the cache may not keep.
+    is_late: bool,
+}
+
+impl Wait {
+    /// Whether the request holds up its group at its next miss.
+    fn is_over(self) -> bool {
+        self.is_late || self.loads >= LOADS_MAX || runtime::mutant!("write.loads_once")
+    }
+}
+
 /// A cold request, and the later ones of its lane.
 struct ColdLane {
     requests: VecDeque<Request>,
     bytes: usize,
     blocks: Blocks,
-    /// The number of earlier loads for the first request.
-    loads: u8,
+    wait: Wait,
 }
 
 /// The cold lanes of a leader.
 #[derive(Default)]
 pub(crate) struct ColdLanes {
     lanes: BTreeMap<LaneName, ColdLane>,
-    /// The first request of each lane that is offered again, and the number of its loads.
-    woken: BTreeMap<LaneName, (ReplyTo, u8)>,
+    /// The first request of each lane that is offered again.
+    woken: BTreeMap<LaneName, (ReplyTo, Wait)>,
     has_loaded: bool,
     /// Some request has come from outside this node's own lane. Until then none could pass, so they are probed only after a miss.
     has_other_lanes: bool,
@@ -93,13 +108,13 @@ impl ColdLanes {
     /// Whether a request must wait behind a cold one.
     pub(crate) fn has_lane_of(&self, to: ReplyTo) -> bool {
         !self.is_empty()
-            && to.lane() != Lane::Step
+            && to.lane().keeps_order()
             && self.lanes.contains_key(&lane_of(to))
             && !runtime::mutant!("write.passes_own_cold_write")
     }
 
-    fn loads_of(&self, to: ReplyTo) -> u8 {
-        self.woken.get(&lane_of(to)).filter(|(first, _)| *first == to).map_or(0, |(_, loads)| *loads)
+    fn wait_of(&self, to: ReplyTo) -> Option<Wait> {
+        self.woken.get(&lane_of(to)).filter(|(first, _)| *first == to).map(|(_, wait)| *wait)
     }
 
     /// Aligns the known warmths with the requests that are offered.
@@ -126,25 +141,24 @@ impl ColdLanes {
         needs_probe: impl Fn(Offer<'_>) -> bool,
     ) -> Vec<usize> {
         let (mut places, mut end, mut starved) = (Vec::new(), WINDOW, None);
-        let loads_max = if runtime::mutant!("write.loads_once") { 1 } else { LOADS_MAX };
         for (place, &request) in requests.iter().enumerate() {
             let Some(&(to, warmth)) = self.warmths.get(place).filter(|_| place < end) else { break };
             if warmth != Warmth::Unprobed {
                 continue;
             }
-            let (loads, name) = (self.loads_of(to), lane_of(to));
-            if loads >= loads_max || to.lane() == Lane::Step && loads >= STEP_LOADS_MAX {
+            let (wait, name) = (self.wait_of(to), lane_of(to));
+            if wait.is_some_and(Wait::is_over) {
                 starved = Some(name);
             }
-            let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.loads);
+            let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.wait.loads);
             self.has_other_lanes |= name != (None, Lane::Node);
             if starved == Some(name) || !(self.has_other_lanes || has_lately_missed) || !needs_probe(request)
             {
                 self.warmths[place].1 = Warmth::Warm;
-            } else if to.lane() != Lane::Step && self.lanes.get(&name).is_some_and(is_far_behind) {
+            } else if to.lane().keeps_order() && self.lanes.get(&name).is_some_and(is_far_behind) {
                 self.warmths[place].1 = Warmth::Cold;
             } else {
-                end = end.min(place + window_after(loads));
+                end = end.min(place + window_after(wait.map_or(0, |wait| wait.loads)));
                 places.push(place);
             }
         }
@@ -163,8 +177,8 @@ impl ColdLanes {
         let place_of = |head: &&RequestHead| {
             let to = head.reply_to;
             let place = self.warmths.iter().take(WINDOW).position(|known| *known == (to, Warmth::Warm))?;
-            let may_wait = to.lane() != Lane::Step
-                && self.loads_of(to) < LOADS_MAX
+            let may_wait = to.lane().keeps_order()
+                && !self.wait_of(to).is_some_and(Wait::is_over)
                 && !(head.kind == Kind::Decide && runtime::mutant!("decide.cold_holds_all"));
             may_wait.then_some((place, Warmth::Cold))
         };
@@ -190,14 +204,12 @@ impl ColdLanes {
     }
 
     /// Adds a request to its cold lane, which may be a new one.
-    pub(crate) fn add(&mut self, request: Request) {
+    pub(crate) fn add(&mut self, now: Time, request: Request) {
         let to = request.head.reply_to;
-        let new = ColdLane {
-            requests: VecDeque::new(),
-            bytes: 0,
-            blocks: Blocks::Requested,
-            loads: self.loads_of(to),
-        };
+        let (since, loads) = self.wait_of(to).map_or((now, 0), |wait| (wait.since, wait.loads));
+        let [waited, allowed] = [now, request.head.deadline].map(|time| time.0.saturating_sub(since.0));
+        let wait = Wait { since, loads, is_late: loads >= WIDE_LOADS && waited > allowed / TIME_PARTS };
+        let new = ColdLane { requests: VecDeque::new(), bytes: 0, blocks: Blocks::Requested, wait };
         let lane = self.lanes.entry(lane_of(to)).or_insert(new);
         lane.bytes += request.bytes.len();
         lane.requests.push_back(request);
@@ -236,7 +248,8 @@ impl ColdLanes {
         self.has_loaded = false;
         self.lanes.retain(|name, lane| {
             if lane.blocks == Blocks::Loaded {
-                self.woken.insert(*name, (lane.requests[0].head.reply_to, lane.loads.saturating_add(1)));
+                lane.wait.loads = lane.wait.loads.saturating_add(1);
+                self.woken.insert(*name, (lane.requests[0].head.reply_to, lane.wait));
                 requests.extend(lane.requests.drain(..));
             }
             !lane.requests.is_empty()
@@ -277,12 +290,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_request_that_keeps_missing_leaves_most_of_its_time_for_its_group() {
+        let loads_aside = |load_time: u64| {
+            let (mut lanes, to) = (ColdLanes::default(), ReplyTo::Handle { call: 1 });
+            let head = RequestHead::new(GroupId(1), Kind::Write, to, Time(8000));
+            (1..100).find(|load| {
+                lanes.add(Time((load - 1) * load_time), Request { head, bytes: Vec::new() });
+                lanes.await_load(*load);
+                assert!(lanes.end_load(*load) && lanes.take_loaded().len() == 1);
+                lanes.note_probes(vec![(0, Warmth::Warm)]);
+                !lanes.note_missed(&[&head])
+            })
+        };
+        assert_eq!([1, 100, 2000].map(loads_aside), [32, 12, 5].map(Some));
+    }
+
+    #[test]
     fn full_lanes_get_room_by_a_deadline_and_by_their_own_load() {
         let (mut lanes, mut refused) = (ColdLanes::default(), Vec::new());
         for call in 1..=4 {
             assert!(!lanes.is_full());
             let head = RequestHead::new(GroupId(1), Kind::Write, ReplyTo::Handle { call }, Time(call));
-            lanes.add(Request { head, bytes: vec![0; HELD_BYTES_MAX / 4] });
+            lanes.add(Time(0), Request { head, bytes: vec![0; HELD_BYTES_MAX / 4] });
         }
         assert!(lanes.is_full());
         lanes.expire(Time(1), |head| refused.push(head.deadline));

@@ -62,7 +62,7 @@ impl Parked {
     #[cfg(feature = "simulation")]
     pub(crate) fn check(&self) {
         let lanes = self.requests.iter().map(|(_, request)| source_of(request.head.reply_to));
-        let lanes = std::collections::BTreeSet::from_iter(lanes.filter(|(_, lane)| *lane != Lane::Step));
+        let lanes = std::collections::BTreeSet::from_iter(lanes.filter(|(_, lane)| lane.keeps_order()));
         assert!(lanes.iter().eq(self.ages.keys()), "a lane waits exactly while it has a parked request");
     }
 
@@ -74,7 +74,7 @@ impl Parked {
     pub(crate) fn add(&mut self, age_ms: u64, request: Request) {
         runtime::mark!("locks.parked");
         let source = source_of(request.head.reply_to);
-        self.ages.extend((source.1 != Lane::Step).then_some((source, age_ms)));
+        self.ages.extend(source.1.keeps_order().then_some((source, age_ms)));
         self.requests.push((age_ms, request));
     }
 
@@ -111,7 +111,7 @@ impl Parked {
     pub(crate) fn follows_return(&mut self, to: ReplyTo) -> bool {
         let source = source_of(to);
         let Some(&earlier) = self.returned.get(&source) else { return false };
-        let follows = may_follow(to, earlier) && source.1 != Lane::Step;
+        let follows = may_follow(to, earlier) && source.1.keeps_order();
         if !follows && to.origin().is_some_and(|(_, sequence)| sequence > earlier) {
             self.returned.remove(&source);
         }

@@ -12,12 +12,21 @@ use super::task::{Ended, Void};
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
-use crate::request::{Kind, Lane, Offer, ReplyTo, encoded};
+use crate::request::{Kind, Lane, Offer, ReplyTo, RequestHead, encoded};
 use crate::shard::answers::WALK_BLOCKS;
 use crate::shard::groups::leader::{ColdLanes, Warmth};
 
 /// After a miss a leader returns logged bundles for this many entries and decisions.
 const PROGRESS_AFTER_MISS: u64 = 1024;
+
+/// Whether a request may wait in a cold lane.
+fn may_wait_aside(head: &RequestHead) -> bool {
+    match head.reply_to.lane() {
+        // A recovery would abort a Prepare that waits, and later requests rely on the place of a Commit.
+        Lane::Step => head.kind == Kind::Read && !runtime::mutant!("locks.cold_step_holds_all"),
+        _ => matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide),
+    }
+}
 
 impl Replica {
     /// The cold lanes of a replica that is known to lead.
@@ -70,9 +79,8 @@ impl Replica {
         }
         // An independent read is set aside when it misses.
         let needs_probe = |request @ (head, _): Offer<'_>| {
-            matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide)
+            may_wait_aside(head)
                 && head.reply_to != ReplyTo::Nobody
-                && !(runtime::mutant!("locks.cold_step_holds_all") && head.reply_to.lane() == Lane::Step)
                 && !head.reply_to.is_independent()
                 && !(has_bundles && (is_bundle(request) || is_bundle_of_scripts(request)))
         };
