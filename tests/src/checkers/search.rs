@@ -73,7 +73,7 @@ pub(super) fn search<A>(
     budget: &mut Budget,
 ) -> Result<Found, Exhausted> {
     let mut found = Found { ends: HashSet::new(), stuck: None };
-    let mut tried = HashSet::new();
+    let mut tried = foldhash::HashSet::default();
     let mut furthest = 0;
     for start in starts {
         let mut search = Search::new(steps, window, start);
@@ -173,7 +173,7 @@ impl<'a, A> Search<'a, A> {
         goal: Goal,
         values: &mut impl Model<A>,
         budget: &mut Budget,
-        tried: &mut HashSet<(u128, ValueId)>,
+        tried: &mut foldhash::HashSet<(u128, ValueId)>,
         ends: &mut HashSet<Config>,
     ) -> Result<(), Exhausted> {
         let mut at = self.next[HEAD];

@@ -1,6 +1,6 @@
 //! The sequential register: which values a key can have, and what each request does to them.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 use super::search::Model;
 use crate::history::Bytes;
@@ -40,7 +40,7 @@ pub(super) struct Values {
 
 impl Values {
     pub(super) fn new() -> Self {
-        Values { values: vec![None, Some(b"(a value nobody read)".to_vec())], ids: HashMap::new() }
+        Values { values: vec![None, Some(b"(a value nobody read)".to_vec())], ids: HashMap::default() }
     }
 
     pub(super) fn id(&mut self, value: &[u8]) -> ValueId {

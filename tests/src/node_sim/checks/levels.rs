@@ -9,7 +9,9 @@ use crate::core_sim::violation::require;
 
 /// New entries came into a log.
 pub fn check(look: &Look, entries: &[EntryLook], prepared: Prepared<'_>) {
-    for entry in entries.iter().filter(|entry| entry.needs > Level::FIRST) {
+    if let Some(entry) =
+        entries.iter().filter(|entry| entry.needs > Level::FIRST).max_by_key(|entry| entry.needs)
+    {
         let Look { node, group, .. } = look;
         let prepared = prepared();
         require!(
