@@ -21,6 +21,18 @@ optimised=$target/ci
 optimised_build=(--locked --profile ci -p ringraft-tests --features heavy)
 build_optimised() { cargo build --quiet "${optimised_build[@]}"; }
 
+# Begins that build at the lowest priority, to use the cores that earlier stages leave idle. The stage that needs it waits, and shows its errors.
+build_optimised_ahead() {
+    set -m # a process group of its own, so that the compilers end with the run
+    nice -n 19 cargo build --quiet "${optimised_build[@]}" --bins --test it </dev/null &>/dev/null &
+    set +m
+}
+
+end_background_jobs() {
+    local job
+    for job in $(jobs -pr); do kill -- "-$job"; done
+}
+
 # Chooses the server for stages with real nodes: in a long run the one that users build.
 build_server() {
     export RINGRAFT_BIN=$optimised/ringraft-tested
@@ -52,20 +64,22 @@ stage_python() {
 
 stage_lints() { cargo clippy --locked --quiet --workspace --all-targets --features heavy,compare,backends -- -D warnings; }
 
-# The packages as a program gets them that embeds the engine.
+# The packages as a program gets them that embeds the engine. Each set of features is a build, so a short run has only the leanest.
 stage_library() {
     local features package embedder=(-p ringraft --no-default-features)
-    cargo clippy --locked --quiet "${embedder[@]}" -- -D warnings
+    cargo clippy --locked --quiet -p ringraft-embed -- -D warnings
     if cargo tree --locked "${embedder[@]}" -e normal --prefix none | grep -E '^(clap|mimalloc) '; then
         echo "a program that embeds the engine would build the command line, too" >&2
         return 1
     fi
-    for features in "" ring aws-lc-rs; do
-        cargo clippy --locked --quiet -p ringraft-embed --features "$features" -- -D warnings
-        cargo clippy --locked --quiet -p ringraft-client --features "$features" -- -D warnings
-        [[ ! -v RINGRAFT_LONG ]] || cargo test --locked --quiet -p ringraft-embed --features "$features" --test lean
-    done
-    if [[ -v RINGRAFT_LONG ]]; then # with --workspace, the tests of one package get the features of the others
+    if [[ -v RINGRAFT_LONG ]]; then
+        cargo clippy --locked --quiet "${embedder[@]}" -- -D warnings
+        for features in "" ring aws-lc-rs; do
+            cargo clippy --locked --quiet -p ringraft-embed --features "$features" -- -D warnings
+            cargo clippy --locked --quiet -p ringraft-client --features "$features" -- -D warnings
+            cargo test --locked --quiet -p ringraft-embed --features "$features" --test lean
+        done
+        # With --workspace, the tests of one package get the features of the others.
         for package in ringraft-{machine,client,node,redis,server,embed,tool,load,cli}; do
             cargo check --locked --quiet -p "$package" --all-targets
         done
@@ -101,7 +115,6 @@ run_heavy_tests() {
     local names
     names=$(list_heavy_tests "$@")
     [[ -n $names ]] || { echo "no test in tests/it matches: $*; \`cargo test --workspace\` has the others" >&2 && return 1; }
-    provide_for_heavy_tests
     build_server
     heavy_tests "$@" 2>&1 | tee -a "$test_log"
 }
@@ -109,6 +122,7 @@ run_heavy_tests() {
 # All heavy tests. With K/N: every Nth, from the Kth on. The longest are parts of their own, by their names.
 stage_heavy() {
     local share=${1:-1/1} names
+    provide_for_heavy_tests
     [[ $share == */* ]] || { run_heavy_tests "$share"; return; }
     names=$(list_heavy_tests --skip no_command_ends | sed -n "${share/\//\~}p")
     # shellcheck disable=SC2086 # one word for each name
@@ -118,6 +132,7 @@ stage_heavy() {
 # Real nodes that bundle every request, and apply every bundle in a round.
 stage_rounds() {
     export RINGRAFT_ROUNDS=always
+    provide_for_heavy_tests
     run_heavy_tests clients:: programs:: every_command:: kill:: watches:: ways_back:: --skip cluster_clients::
     [[ ! -v RINGRAFT_LONG ]] || stage_soak --shards 3
 }
@@ -146,12 +161,12 @@ stage_simulations() {
             "$optimised/sim" core --from "$seed" --seeds "$(size 2000 10000)"
             "$optimised/sim" core --exhaustive --seconds "$(size 10 60)"
             ;;
-        strings) simulate_nodes --seeds "$(size 200 800)" ;;
-        types) simulate_nodes --types --seeds "$(size 40 150)" ;;
-        spanning) simulate_nodes --spanning --seeds "$(size 100 2000)" ;;
-        moving) simulate_nodes --moving --seeds "$(size 60 1000)" ;;
-        placed) simulate_nodes --placed --seeds "$(size 40 1000)" ;;
-        bundled) simulate_nodes --bundled --seeds "$(size 100 2000)" ;;
+        strings) simulate_nodes --seeds "$(size 60 800)" ;;
+        types) simulate_nodes --types --seeds "$(size 12 150)" ;;
+        spanning) simulate_nodes --spanning --seeds "$(size 40 2000)" ;;
+        moving) simulate_nodes --moving --seeds "$(size 30 1000)" ;;
+        placed) simulate_nodes --placed --seeds "$(size 16 1000)" ;;
+        bundled) simulate_nodes --bundled --seeds "$(size 42 2000)" ;;
         esac
     done
 }

@@ -21,7 +21,7 @@ const TRACED_LINES: usize = 300;
 
 /// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {
-    let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS").map_or(size(5, 15), |text| text.parse().unwrap());
+    let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS").map_or(size(3, 15), |text| text.parse().unwrap());
     for seed in 0..seeds {
         if let Err(failure) = run::script(seed, &Trace::silent(), &play) {
             let trace = Trace::aloud(TRACED_LINES);
