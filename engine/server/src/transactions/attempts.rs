@@ -175,13 +175,14 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         Borrowed::new(link.ranges.borrow().clone(), tuning.limits, seed, shard.libraries.borrow().clone());
     borrowed.level = tuning.level;
     let is_alone = lesser_company(items).is_none();
+    let killed = (0..items.len()).filter(|place| items[*place].is_killed);
     let mut run = Run {
         link,
         borrowed,
         patience,
         is_alone,
         spent: Duration::ZERO,
-        refused: BTreeMap::new(),
+        refused: killed.map(|place| (place, redis::KILLED.to_owned())).collect(),
         calls: None,
     };
     for item in items.iter() {
@@ -258,6 +259,9 @@ impl Run<'_> {
                 // A script's blind writes are locked only now.
                 (Pass::Settled(settled), _) => return self.fetch().await.map(|_| settled),
                 (Pass::Refused(at, words), _) => {
+                    if words == redis::KILLED {
+                        items[places[at]].note_kill();
+                    }
                     self.refused.insert(places[at], words);
                     continue;
                 }

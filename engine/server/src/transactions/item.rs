@@ -40,6 +40,8 @@ pub(crate) struct Item {
     pub(crate) company: Company,
     /// Its reply depends on the time, which only borrowed keys have in common.
     pub(crate) is_timed: bool,
+    /// SCRIPT KILL has ended its script, so no later attempt runs it.
+    pub(crate) is_killed: bool,
 }
 
 impl Item {
@@ -67,7 +69,13 @@ impl Item {
             watched: SmallVec::new(),
             company,
             is_timed,
+            is_killed: false,
         }
+    }
+
+    /// Notes a kill. The request stays with transactions, since a group's leader would not know of it.
+    pub(crate) fn note_kill(&mut self) {
+        (self.is_killed, self.group) = (true, ACROSS);
     }
 
     /// Whether it was planned by other ranges than these.

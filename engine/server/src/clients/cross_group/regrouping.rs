@@ -25,12 +25,14 @@ const LOAD_REVIEWS: u32 = 20;
 
 /// The same request, planned for a group.
 fn planned(item: Item, group: GroupId, ranges: &Ranges) -> Item {
-    let Item { to, kind, deadline, bytes, watched, company, .. } = item;
+    let Item { to, kind, deadline, bytes, watched, company, is_killed, .. } = item;
+    let group = if is_killed { ACROSS } else { group };
     let new = Item::new(to, (group, kind), deadline, bytes);
     let is_apart = company == crate::transactions::Company::Connection;
     Item {
         version: ranges.version(group),
         watched,
+        is_killed,
         company: if is_apart { new.company.min(company) } else { new.company },
         ..new
     }

@@ -107,6 +107,8 @@ pub(crate) struct FakeCluster {
     pub groups: Vec<Kv>,
     pub closed: bool,
     pub coordinator: Option<Rc<Coordinator>>,
+    /// The next Release finds that its grant has ended.
+    pub loses_next_release: bool,
 }
 
 impl FakeCluster {
@@ -115,7 +117,7 @@ impl FakeCluster {
         let address = "127.0.0.1:50000".parse().unwrap();
         let session = Session::new(5, address, "127.0.0.1:6100".parse().unwrap(), view.unix_time());
         let groups = view.map.all().map(|group| Kv::new(view.map.slots(group))).collect();
-        Self { view, session, groups, closed: false, coordinator: None }
+        Self { view, session, groups, closed: false, coordinator: None, loses_next_release: false }
     }
 
     /// The same cluster at a feature level.

@@ -68,17 +68,27 @@ impl FakeCluster {
         shard.tuning.set(self.groups[0].tuning);
         let link = Link::new(&shard, 1, TransactionId::default());
         let mut transaction = Some(Transaction::of(Rc::clone(&link), items, Duration::from_secs(1)));
+        let may_retry = self.loses_next_release;
         while let Some(running) = transaction {
             transaction = running.advance();
             for output in shard.outputs.take() {
                 match output {
                     Output::Step(ticket, kind, _, bytes) => {
-                        link.hear(ticket, Outcome::Done, self.lead(ticket.group, kind, bytes))
+                        let is_release =
+                            matches!(Step::decode(&bytes).unwrap().action, StepAction::Release { .. });
+                        let is_lost = is_release && std::mem::take(&mut self.loses_next_release);
+                        let answer = self.lead(ticket.group, kind, bytes);
+                        link.hear(
+                            ticket,
+                            Outcome::Done,
+                            if is_lost { answers::NEVER.to_vec() } else { answer },
+                        )
                     }
                     Output::Answer(Ticket { purpose: Purpose::Part(part), .. }, Outcome::Done, bytes) => {
                         _ = gather.add_owned(part as usize, bytes)
                     }
                     Output::Calls(_) | Output::Published(_) => {}
+                    Output::Retried if may_retry => {}
                     _ => panic!("a transaction that is alone ends at its first attempt"),
                 }
             }
@@ -173,6 +183,18 @@ fn a_script_on_a_wrong_guess_ends_and_a_chain_of_keys_has_a_limit() {
     assert_eq!(cluster.eval(&follow(651)), ":650\r\n");
     assert!(cluster.eval(&follow(1)).contains("give its keys one hash tag; nothing was changed"));
     assert_eq!(cluster.line("DBSIZE"), ":650\r\n");
+}
+
+#[test]
+fn a_killed_script_does_not_run_in_the_next_attempt() {
+    let mut cluster = FakeCluster::spanning(2);
+    cluster.loses_next_release = true;
+    runtime::pulse::kill_next();
+    let script = b"for n = 1, 100000 do end return redis.call('mset', 'a', 1, 'b', 1)";
+    let reply = cluster.run(&[b"EVAL", script, b"2", b"a", b"b"]);
+    assert_eq!(String::from_utf8(reply).unwrap(), format!("-{}\r\n", redis::KILLED));
+    assert!(!cluster.loses_next_release);
+    assert_eq!(cluster.line("DBSIZE"), ":0\r\n");
 }
 
 #[test]
