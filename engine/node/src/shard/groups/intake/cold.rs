@@ -103,12 +103,13 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Has a request wait for blocks, unless its lane waits for a lock.
     fn set_aside(&mut self, number: usize, request @ (head, body): Offer<'_>) {
-        let replica = &mut self.groups[number];
+        let (replica, router) = self.groups.with_router(number);
+        let timeout = head.deadline.max(router.earliest_timeout());
         if let Some(age_ms) = replica.parked().age_before(head.reply_to) {
             return self.park(number, request, age_ms, false);
         }
         runtime::mark!("write.loads_ahead");
         replica.note_miss();
-        replica.cold_lanes().add(self.turn.now, Request { head: *head, bytes: encoded(body) });
+        replica.cold_lanes().add(self.turn.now, timeout, Request { head: *head, bytes: encoded(body) });
     }
 }

@@ -11,8 +11,8 @@ use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 const WINDOW: usize = 256;
 /// After this many loads a request holds up its group, so that it ends even with a cache that is too small.
 const LOADS_MAX: u8 = 32;
-/// It does so earlier if its window has narrowed, and it has waited for one of this many parts of its time.
-const TIME_PARTS: u64 = 8;
+/// A request that needs [`WIDE_LOADS`] does so earlier: when it has waited for its time until the timeout, divided by this.
+const TIME_DIVISOR: u64 = 8;
 /// After this many loads for one request the window narrows, since the blocks of many deep searches would evict each other.
 const WIDE_LOADS: u8 = 4;
 const NARROW_WINDOW: usize = 4;
@@ -204,11 +204,11 @@ impl ColdLanes {
     }
 
     /// Adds a request to its cold lane, which may be a new one.
-    pub(crate) fn add(&mut self, now: Time, request: Request) {
+    pub(crate) fn add(&mut self, now: Time, timeout: Time, request: Request) {
         let to = request.head.reply_to;
         let (since, loads) = self.wait_of(to).map_or((now, 0), |wait| (wait.since, wait.loads));
-        let [waited, allowed] = [now, request.head.deadline].map(|time| time.0.saturating_sub(since.0));
-        let wait = Wait { since, loads, is_late: loads >= WIDE_LOADS && waited > allowed / TIME_PARTS };
+        let [waited, allowed] = [now, timeout].map(|time| time.0.saturating_sub(since.0));
+        let wait = Wait { since, loads, is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR };
         let new = ColdLane { requests: VecDeque::new(), bytes: 0, blocks: Blocks::Requested, wait };
         let lane = self.lanes.entry(lane_of(to)).or_insert(new);
         lane.bytes += request.bytes.len();
@@ -295,14 +295,14 @@ mod tests {
             let (mut lanes, to) = (ColdLanes::default(), ReplyTo::Handle { call: 1 });
             let head = RequestHead::new(GroupId(1), Kind::Write, to, Time(8000));
             (1..100).find(|load| {
-                lanes.add(Time((load - 1) * load_time), Request { head, bytes: Vec::new() });
+                lanes.add(Time((load - 1) * load_time), head.deadline, Request { head, bytes: Vec::new() });
                 lanes.await_load(*load);
                 assert!(lanes.end_load(*load) && lanes.take_loaded().len() == 1);
                 lanes.note_probes(vec![(0, Warmth::Warm)]);
                 !lanes.note_missed(&[&head])
             })
         };
-        assert_eq!([1, 100, 2000].map(loads_aside), [32, 12, 5].map(Some));
+        assert_eq!([1, 100, 600].map(loads_aside), [32, 12, 4].map(Some));
     }
 
     #[test]
@@ -311,7 +311,7 @@ mod tests {
         for call in 1..=4 {
             assert!(!lanes.is_full());
             let head = RequestHead::new(GroupId(1), Kind::Write, ReplyTo::Handle { call }, Time(call));
-            lanes.add(Time(0), Request { head, bytes: vec![0; HELD_BYTES_MAX / 4] });
+            lanes.add(Time(0), head.deadline, Request { head, bytes: vec![0; HELD_BYTES_MAX / 4] });
         }
         assert!(lanes.is_full());
         lanes.expire(Time(1), |head| refused.push(head.deadline));
