@@ -53,7 +53,10 @@ impl Outcome for Curve {
         let of_step = |step: &Step| {
             let rate = whole(step.offered_per_second);
             let unpaced = Report { open_loop: None, ..step.findings.report.clone() };
-            unpaced.warnings().into_iter().map(move |text| format!("at {rate} per second: {text}"))
+            let outages =
+                step.first_try.as_deref().into_iter().chain([&step.findings]).filter_map(|run| run.outage());
+            let all = unpaced.warnings().into_iter().chain(outages);
+            Vec::from_iter(all.map(|text| format!("at {rate} per second: {text}")))
         };
         let none_kept = self.knee.is_none() && !self.steps.is_empty();
         let saturated = none_kept.then(|| "SATURATED: no rate was kept".to_owned());

@@ -84,13 +84,17 @@ impl Findings {
 
     /// The findings that a reader must not miss: those of the report, and the longest outage.
     pub fn warnings(&self) -> Vec<String> {
+        self.report.warnings().into_iter().chain(self.outage()).collect()
+    }
+
+    /// The warning about the longest time without a success, if that is a second or more.
+    pub fn outage(&self) -> Option<String> {
         let (from_us, length_us) = longest_outage(&self.timeline);
         let [from, length] = [from_us, length_us].map(|us| Duration::from_micros(us).as_secs_f64());
         let were_due =
             self.report.open_loop.is_none_or(|open| open.per_second * length >= OUTAGE_REQUESTS_MIN);
-        let outage = (length_us >= OUTAGE_MIN_US && were_due && self.report.requests > 0)
-            .then(|| format!("OUTAGE: no request succeeded for {length:.1} s, from second {from:.1} on"));
-        self.report.warnings().into_iter().chain(outage).collect()
+        (length_us >= OUTAGE_MIN_US && were_due && self.report.requests > 0)
+            .then(|| format!("OUTAGE: no request succeeded for {length:.1} s, from second {from:.1} on"))
     }
 
     /// The likely cause of the first error.
