@@ -2,7 +2,7 @@
 # Installs what the stages need beyond Rust. `.ci/run` reads this file.
 
 # Names something that tests can use. A test that skips for lack of it then fails: see tests/kit/src/needs.rs.
-provide() { export RINGRAFT_PROVIDED="${RINGRAFT_PROVIDED:-} $1"; }
+provide() { [[ "${RINGRAFT_PROVIDED:-} " == *" $1 "* ]] || export RINGRAFT_PROVIDED="${RINGRAFT_PROVIDED:-} $1"; }
 
 # Installs programs, each given as PROGRAM:DEBIAN_PACKAGE.
 provide_programs() {

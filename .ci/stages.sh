@@ -30,7 +30,7 @@ build_optimised_ahead() {
 
 end_background_jobs() {
     local job
-    for job in $(jobs -pr); do kill -- "-$job"; done
+    for job in $(jobs -pr); do kill -- "-$job" 2>/dev/null || true; done
 }
 
 # Chooses the server for stages with real nodes: in a long run the one that users build.
@@ -115,6 +115,7 @@ run_heavy_tests() {
     local names
     names=$(list_heavy_tests "$@")
     [[ -n $names ]] || { echo "no test in tests/it matches: $*; \`cargo test --workspace\` has the others" >&2 && return 1; }
+    provide_for_heavy_tests
     build_server
     heavy_tests "$@" 2>&1 | tee -a "$test_log"
 }
@@ -122,7 +123,7 @@ run_heavy_tests() {
 # All heavy tests. With K/N: every Nth, from the Kth on. The longest are parts of their own, by their names.
 stage_heavy() {
     local share=${1:-1/1} names
-    provide_for_heavy_tests
+    provide_for_heavy_tests >/dev/null # while the optimised build may still run
     [[ $share == */* ]] || { run_heavy_tests "$share"; return; }
     names=$(list_heavy_tests --skip no_command_ends | sed -n "${share/\//\~}p")
     # shellcheck disable=SC2086 # one word for each name
@@ -132,7 +133,6 @@ stage_heavy() {
 # Real nodes that bundle every request, and apply every bundle in a round.
 stage_rounds() {
     export RINGRAFT_ROUNDS=always
-    provide_for_heavy_tests
     run_heavy_tests clients:: programs:: every_command:: kill:: watches:: ways_back:: --skip cluster_clients::
     [[ ! -v RINGRAFT_LONG ]] || stage_soak --shards 3
 }

@@ -35,7 +35,7 @@ impl Worker {
         command.env("RINGRAFT_NODE_PACKAGES", target.join("node")).env("CONCURRENCY", "64");
         command.env("REDIS_URL", format!("redis://{server}")).env("QUEUE", &queue);
         let text =
-            output(&mut command).context("a worker has failed; `.ci/run tests` installs the workers")?;
+            output(&mut command).context("a worker has failed; `.ci/run heavy` installs the workers")?;
         text.lines().find_map(|line| line.parse().ok()).with_context(|| format!("no rate in {text:?}"))
     }
 }
