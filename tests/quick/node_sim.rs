@@ -18,6 +18,12 @@ fn some_short_lives_keep_all_promises() {
     }
 }
 
+/// A compaction finds a file unreadable, and the store meets the same block as it moves its keys into memory.
+#[test]
+fn nothing_is_applied_after_a_damaged_block() {
+    run::seed(5_000_006_569, &Trace::silent()).unwrap();
+}
+
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

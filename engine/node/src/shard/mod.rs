@@ -201,6 +201,7 @@ impl<D: Disk> Shard<D> {
         self.tick();
         // Background work is paced by this turn's load. Its records still join this turn's batch.
         self.schedule(has_requests);
+        self.store.check_damage(&self.turn)?;
         // All records of all groups are known now. They share one write and one sync.
         self.persist()?;
         // Applying runs while the disk writes.
@@ -248,7 +249,10 @@ impl<D: Disk> Shard<D> {
                 Finished::Log(job) => {
                     log.finish_job(turn, job).into_iter().for_each(|damage| groups.heal(turn, log, damage))
                 }
-                Finished::Store(job) => store.finish_job(turn, log, peers, groups, job),
+                Finished::Store(job) => {
+                    store.finish_job(turn, log, peers, groups, job);
+                    store.check_damage(turn)?;
+                }
             }
             self.route_outputs();
         }
@@ -683,6 +687,7 @@ impl<D: Disk> Shard<D> {
         self.intake().visit_absent();
         self.route_outputs();
         self.turn.fatal.take().map_or(Ok(()), Err)?;
+        self.store.check_damage(&self.turn)?;
         self.log.note_time(self.turn.read_clock());
         self.log.end_turn(self.turn.now, self.groups.under_way(&self.log));
         self.log.spawn_jobs(&self.turn);
