@@ -33,7 +33,7 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
-    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`, `expiry`, `replace` and `jobs`.
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`, `expiry` and `jobs`.
     #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
     write: Option<PathBuf>,
 }
@@ -46,7 +46,9 @@ enum Table {
     Noise,
     /// The same with values of 1 MB. Needs root and cgroups v1.
     Large,
-    /// A quarter of that data expires at once. Needs root and cgroups v1.
+    /// The events on ringraft alone, also with ten times the data and the memory. Needs root and cgroups v1.
+    Tenfold,
+    /// A quarter of the data of `store` expires at once. Needs root and cgroups v1.
     Expiry,
     /// One of three nodes with that data loses its disk. Needs root and cgroups v1.
     Replace,
@@ -74,7 +76,7 @@ impl Table {
     fn peers(self) -> &'static [Peer] {
         match self {
             Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
-            Table::Shards | Table::Groups => &[BENCHMARK],
+            Table::Tenfold | Table::Shards | Table::Groups => &[BENCHMARK],
             Table::Jobs => &[VALKEY],
             _ => &[],
         }
@@ -85,6 +87,7 @@ impl Table {
             Table::Store => store::beside_kvrocks(lab, &store::events()),
             Table::Noise => store::beside_kvrocks(lab, &store::noise(1000)),
             Table::Large => store::beside_kvrocks(lab, &store::noise(1_000_000)),
+            Table::Tenfold => store::tenfold(lab),
             Table::Expiry => store::expiry(lab),
             Table::Replace => store::replace(lab),
             Table::Shards => shards::measure(lab),

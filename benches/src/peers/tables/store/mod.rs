@@ -103,14 +103,7 @@ fn start_kvrocks(lab: &Lab<'_>, limit: &ControlGroup, dir: &Path) -> Result<(Sin
 pub(super) fn beside_kvrocks(lab: &Lab<'_>, values: &[Vec<u8>]) -> Result<Figures> {
     let mut figures = Figures::default();
     for _ in 0..lab.scope.rounds {
-        let mut site = start(lab, 1)?;
-        exercise(lab, &first_node(&site), values, &mut figures)?;
-        site.cluster.kill(1);
-        let killed = Instant::now();
-        site.launch(1, &[])?;
-        first_node(&site).note_first_read(killed, &mut figures)?;
-        drop(site);
-
+        exercise_node(lab, "ringraft", values, &mut figures)?;
         let (dir, limit) = (tempfile::tempdir_in(lab.dir)?, ControlGroup::of_memory(memory_mib(lab))?);
         let (server, target) = start_kvrocks(lab, &limit, dir.path())?;
         exercise(lab, &target, values, &mut figures)?;
@@ -119,6 +112,25 @@ pub(super) fn beside_kvrocks(lab: &Lab<'_>, values: &[Vec<u8>]) -> Result<Figure
         target.note_first_read(killed, &mut figures)?;
     }
     Ok(figures)
+}
+
+/// The same for ringraft alone, also with ten times the data and the memory.
+pub(super) fn tenfold(lab: &Lab<'_>) -> Result<Figures> {
+    let (mut figures, values, scope) = (Figures::default(), events(), lab.scope.times(10.0));
+    for _ in 0..lab.scope.rounds {
+        exercise_node(lab, "as in `store`", &values, &mut figures)?;
+        exercise_node(&Lab { scope: &scope, ..*lab }, "ten times that", &values, &mut figures)?;
+    }
+    Ok(figures)
+}
+
+fn exercise_node(lab: &Lab<'_>, name: &'static str, values: &[Vec<u8>], figures: &mut Figures) -> Result<()> {
+    let mut site = start(lab, 1)?;
+    exercise(lab, &Target { name, ..first_node(&site) }, values, figures)?;
+    site.cluster.kill(1);
+    let killed = Instant::now();
+    site.launch(1, &[])?;
+    Target { name, ..first_node(&site) }.note_first_read(killed, figures)
 }
 
 fn exercise(lab: &Lab<'_>, target: &Target, values: &[Vec<u8>], figures: &mut Figures) -> Result<()> {
