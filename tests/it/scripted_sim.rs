@@ -1114,3 +1114,13 @@ fn a_merge_waits_without_writing() {
 fn a_slow_disk_aborts_no_transaction() {
     on_many_seeds(cold_scripts::a_slow_disk_aborts_no_transaction);
 }
+
+#[test]
+fn a_kill_between_two_scripts_ends_neither() {
+    on_many_seeds(spanning_scripts::a_kill_between_two_scripts_ends_neither);
+}
+
+#[test]
+fn nothing_is_logged_after_a_damaged_block() {
+    on_many_seeds(storage_scripts::nothing_is_logged_after_a_damaged_block);
+}

@@ -40,6 +40,8 @@ thread_local! {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     GoOn,
+    /// The same while a script runs.
+    GoOnWithScript,
     /// End the script that runs.
     Kill,
     /// A script has ended at that order, and later ones may run.
@@ -97,6 +99,23 @@ pub fn counted_in_tasks() -> u64 {
 /// The time of `units`, each of which takes `unit`.
 pub fn duration_of(units: u64, unit: Duration) -> Duration {
     Duration::from_nanos(units.saturating_mul(u64::try_from(unit.as_nanos()).unwrap_or(u64::MAX)))
+}
+
+/// Lets a kill reach the running task, until [`end_script`].
+#[inline]
+pub fn begin_script() {
+    if matches!(ORDER.get(), Order::GoOn | Order::Killed) {
+        ORDER.set(Order::GoOnWithScript);
+    }
+}
+
+/// Ends that, and takes a kill that the script has not seen.
+#[inline]
+pub fn end_script() -> bool {
+    if ORDER.get() == Order::GoOnWithScript {
+        ORDER.set(Order::GoOn);
+    }
+    take_kill()
 }
 
 /// Whether the running script is to end now. One [`Task::kill`] ends one script.
@@ -200,14 +219,13 @@ impl<R> Task<R> {
         self.divisor = OFTEN;
     }
 
-    /// Whether it has a kill that no script has taken.
-    pub fn has_open_kill(&self) -> bool {
-        self.order == Order::Kill
-    }
 
-    /// Has the script end that the task runs, or else its next one.
-    pub fn kill(&mut self) {
-        self.order = Order::Kill;
+    /// Has the script end in which the task has paused. False: it runs none.
+    pub fn kill(&mut self) -> bool {
+        if self.order == Order::GoOnWithScript {
+            self.order = Order::Kill;
+        }
+        self.order == Order::Kill
     }
 }
 
@@ -261,14 +279,16 @@ mod tests {
         let count = Rc::clone(&ended);
         let mut task = pulse.task(move || {
             for _ in 0..3 {
+                begin_script();
                 while !take_kill() {
                     work(100);
                 }
                 count.set(count.get() + 1);
             }
         });
+        assert!(!task.kill(), "no script has begun");
         assert_eq!((task.resume(), ended.get()), (None, 0));
-        task.kill();
+        assert!(task.kill());
         assert!(!take_kill(), "it is for that task alone");
         assert_eq!((task.resume(), ended.get()), (None, 1));
         drop(task);

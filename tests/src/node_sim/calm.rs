@@ -65,22 +65,13 @@ impl World {
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
         // A merge may have ended this instant, with a last question of its mover on a link. What leaks is there later, too.
-        // A pipeline whose client has given up may need longer, but only while it loads blocks.
-        let (until_us, mut loaded) = (self.now_us + CALM_US, None);
-        while self.has_leftovers(|_| true) && self.now_us < until_us && loaded != Some(self.loaded_blocks()) {
-            loaded = Some(self.loaded_blocks());
+        if self.has_leftovers(|_| true) {
             self.run_until(self.now_us + LOOK_US);
             self.wait_for_rest("the last requests");
         }
         self.check_end();
     }
 
-    fn loaded_blocks(&mut self) -> u64 {
-        let of_node = |node: &mut Running| {
-            (0..node.shards()).map(|shard| node.metrics(shard).blocks_brought_total.get()).sum::<u64>()
-        };
-        self.machines.iter_mut().filter_map(|machine| machine.running()).map(of_node).sum()
-    }
 
     /// Whether a queue of a running node, of those whose names `counts` accepts, is not empty.
     fn has_leftovers(&mut self, counts: impl Fn(&str) -> bool) -> bool {

@@ -98,3 +98,22 @@ pub fn a_kill_outlasts_the_attempts_of_its_script(mut random: Rng, trace: Trace)
     }
     script.end();
 }
+
+/// A kill comes while a long command runs between two scripts, within one group or in a transaction. It ends neither.
+pub fn a_kill_between_two_scripts_ends_neither(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.groups, profile.work_unit_us) = (2, 20);
+        (profile.links.delay_us, profile.links.jitter_us, profile.links.lost_per_mille) = (50, 0, 0);
+    });
+    (0..4).for_each(|key| script.put(0, &format!("k{key}"), &"x".repeat(1500)));
+    for (other, count) in [("k1", "2"), ("k3", "4")] {
+        let short = "EVAL \"return redis.call('INCR','a')\" 1 a";
+        script.send_aside(0, &format!("MULTI\r\n{short}\r\nLCS k0 {other} LEN\r\n{short}\r\nEXEC"));
+        script.pass(150_000);
+        let reply = script.ask_at_once(0, "SCRIPT KILL");
+        let code = reply.as_ref().and_then(Value::error_code);
+        script.claim(code == Some("NOTBUSY"), &format!("the kill gets {reply:?}"));
+        script.wait("both scripts", |script| script.get(0, "a") == Some(Some(count.to_owned())));
+    }
+    script.end();
+}

@@ -114,6 +114,35 @@ fn a_block_goes_bad(random: Rng, trace: Trace, spoil: fn(&SimDisk, &Path, u64)) 
     script.end();
 }
 
+/// A script outgrows the cache, so it waits for the disk and meets a damaged block itself. What it has computed is not logged.
+pub fn nothing_is_logged_after_a_damaged_block(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.state_bytes_max, profile.mapped_bytes_max, profile.checked_at_start_bytes) = (0, 0, 0);
+        (profile.scrub_seconds, profile.groups) = (3600, 1);
+    });
+    for key in 0..KEYS {
+        script.put(0, &format!("k{key}"), &String::from_iter((0..9000).map(|_| random.alphanumeric())));
+    }
+    script.save(0);
+    script.pass(3_000_000);
+    script.cut_power(0);
+    let disk = script.damaged_disk(0);
+    let (bytes, path) = largest_sorted_file(&disk);
+    let flip = || disk.flip_bit(&path, bytes.len() as u64 / 2, 0);
+    flip();
+    script.restart(0);
+    script.pass(1_000_000);
+    let count = "local n = 0 while redis.call('GET', 'k'..n) do n = n + 1 end redis.call('SET', 'count', n)";
+    script.send_aside(0, &format!("EVAL \"{count}\" 0"));
+    script.wait("the node to end", |script| script.world.machines[0].running().is_none());
+    flip();
+    script.restart(0);
+    script.put(0, "awake", "1");
+    let count = script.get(0, "count");
+    script.claim(count == Some(None), &format!("the script has counted {count:?} keys"));
+    script.end();
+}
+
 /// A follower whose log is slow applies what the others have committed, is asked to save, and loses its power.
 pub fn saves_overtake_the_log(mut random: Rng, trace: Trace) {
     let saves = random.usize(1..5);

@@ -45,9 +45,6 @@ pub trait Share: Any + Send {
     /// Runs the commands, as a task on any shard.
     fn run(&mut self, cache: &WorkerCache);
 
-    /// Whether it runs scripts, which a kill of its task can end.
-    fn decides(&self) -> bool;
-
     /// The number of commands that it has run, and the reason for each one that it has left to the join.
     fn outcome(&self) -> (usize, Vec<Serial>);
 }

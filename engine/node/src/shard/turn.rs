@@ -33,7 +33,6 @@ pub(super) struct RunningShare {
     pub(super) task: Task<Result<Box<dyn Share>, String>>,
     /// The time for which the task has run.
     pub(super) took: Duration,
-    decides: bool,
 }
 
 /// The inputs and outputs that belong to no single part. It is reused from turn to turn.
@@ -114,9 +113,9 @@ impl Turn {
     /// Has a shard run a share.
     pub(super) fn send_share(&mut self, worker: u16, id: ShareId, mut share: Box<dyn Share>) {
         if worker == self.shard {
-            let (cache, decides) = (Rc::clone(&self.worker_cache), share.decides());
+            let cache = Rc::clone(&self.worker_cache);
             let task = self.pulse.task(move || snapshot::caught(|| share.run(&cache)).map(|()| share));
-            self.shares.push(RunningShare { id, task, took: Duration::ZERO, decides });
+            self.shares.push(RunningShare { id, task, took: Duration::ZERO });
         } else {
             self.mesh.send(worker, ShardMessage::Share(id, share));
         }
@@ -124,8 +123,7 @@ impl Turn {
 
     /// Ends the scripts of the shares that have paused, and counts them.
     pub(super) fn kill_scripts(&mut self) -> u64 {
-        let paused = self.shares.iter_mut().filter(|share| share.decides && !share.took.is_zero());
-        paused.map(|share| share.task.kill()).map(|()| 1).sum()
+        self.shares.iter_mut().map(|share| u64::from(share.task.kill())).sum()
     }
 
     #[inline]

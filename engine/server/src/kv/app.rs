@@ -152,6 +152,9 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
+Ahead::Write(_, _, write) if runtime::mutant!("locks.cold_prepare_waits") => {
+if let Some(StepAction::Prepare { body, .. }) = Step::decode(write).map(|step| step.action) { self.look_at_changes(body); }
+}
             Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
             Ahead::Read(query) => match Step::decode(query).map(|step| step.action) {
                 Some(StepAction::Lock { needs, .. }) => {

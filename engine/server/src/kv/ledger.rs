@@ -307,7 +307,7 @@ impl Kv {
     }
 
     /// Reads the keys that a transaction's body changes.
-    fn look_at_changes(&self, body: &[u8]) {
+    pub(super) fn look_at_changes(&self, body: &[u8]) {
         for (db, key) in changes_of(body).1.filter_map(key_of) {
             self.stored(self.databases.position(db, key), key);
         }

@@ -173,9 +173,6 @@ impl Share for KvShare {
             (kv.statistics, kv.notices, kv.discarded.unwrap_or_default());
     }
 
-    fn decides(&self) -> bool {
-        matches!(self.bundles[0].handling, Handling::Decide { .. })
-    }
 
     fn outcome(&self) -> (usize, Vec<Serial>) {
         (

@@ -292,11 +292,12 @@ impl<D: Disk> Store<D> {
     pub(super) fn load_blocks(&mut self, turn: &mut Turn, groups: &mut Groups) -> Result<(), Fatal> {
         let ready = self.blocks.begin_load(turn, groups, self.checkpoints.files());
         self.resume(groups, ready);
-        self.check_damage(turn)
+        self.blocks.check(turn.shard, self.checkpoints.files())
     }
 
     /// Fails if a damaged block was met. Its keys read as absent, so nothing may be logged or applied after it.
     pub(super) fn check_damage(&mut self, turn: &Turn) -> Result<(), Fatal> {
+if runtime::mutant!("blocks.damage_is_logged") { return Ok(()); }
         self.blocks.check(turn.shard, self.checkpoints.files())
     }
 

@@ -45,6 +45,8 @@ pub enum Pass {
     Full(usize),
     /// It exceeds a limit, and has this error as its reply. What it wrote until then spoils the pass.
     Refused(usize, String),
+    /// SCRIPT KILL has ended it, which spoils the pass too.
+    Killed(usize),
 }
 
 /// The result of a transaction's requests.
@@ -247,7 +249,8 @@ impl Borrowed {
             missed = missed.or(is_guess.then_some(place));
             let Decided { reply, entry, published } = match ran {
                 Ok(decided) => decided,
-                Err(words) if missed.is_none() || decider.was_killed() => return Pass::Refused(place, words),
+                Err(_) if decider.was_killed() => return Pass::Killed(place),
+Err(words) if missed.is_none() => return Pass::Refused(place, words),
                 Err(_) => break,
             };
             if let Some(batch) = entry {

@@ -103,7 +103,7 @@ impl Budget {
 
     /// The same at the end of a script. A kill that came after its last look counts too, since the script may be run again.
     pub(crate) fn stopped_at_end(&self) -> Option<Stopped> {
-        if self.began.get().is_some() && pulse::take_kill() {
+        if self.began.get().is_some() && !runtime::mutant!("task.kill_outlives_its_script") && pulse::end_script() {
             self.stopped.set(Some(Stopped::Killed));
         }
         self.stopped.get()
@@ -130,6 +130,7 @@ impl Budget {
 
     /// Begins to compile or run a script.
     pub(super) fn enter(&self) -> Result<(), Stopped> {
+        pulse::begin_script();
         self.looked_at.set(pulse::now());
         self.began.set(self.began.get().or(Some(self.looked_at.get())));
         self.judge()

@@ -51,8 +51,6 @@ const LOCK_TIMEOUT_EACH: Duration = Duration::from_millis(20);
 
 enum Work {
     Waiting(Transaction),
-    /// It waits too, and its next script ends at once: a kill has come between two passes.
-    Killed(Transaction),
     Paused(Task<Option<Transaction>>),
 }
 
@@ -213,7 +211,7 @@ impl CrossGroup {
             Some(Work::Paused(task)) => Some(task),
             _ => None,
         });
-        paused.map(|task| task.kill()).map(|()| 1).sum()
+        paused.map(|task| u64::from(task.kill())).sum()
     }
 
     fn send(
@@ -379,19 +377,9 @@ impl Clients {
                 None => return true,
                 Some(Work::Paused(task)) => task,
                 Some(Work::Waiting(transaction)) => host.pulse().task(|| transaction.advance()),
-                Some(Work::Killed(transaction)) => {
-                    let mut task = host.pulse().task(|| transaction.advance());
-                    task.kill();
-                    task
-                }
             };
             *work = match task.resume() {
                 None => Some(Work::Paused(task)),
-                Some(rest)
-                    if task.has_open_kill() && !runtime::mutant!("borrowing.kill_lost_between_passes") =>
-                {
-                    rest.map(Work::Killed)
-                }
                 Some(rest) => rest.map(Work::Waiting),
             };
             *has_more |= matches!(work, Some(Work::Paused(_))) || link.is_due.get();

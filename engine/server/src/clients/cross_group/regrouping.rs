@@ -201,3 +201,18 @@ impl Clients {
         std::iter::once(own.unwrap_or(0)).chain(added.flat_map(u32::try_from)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_killed_script_stays_with_transactions_when_its_keys_move_into_one_group() {
+        let (ranges, to) = (Ranges::from(redis::SlotMap::new(1)), Ticket::new(SocketId::NONE, 0, Purpose::Part(0)));
+        let new = || Item::new(to, (ACROSS, Kind::Decide), raft::Time(0), Vec::new());
+        let mut killed = new();
+        killed.note_kill();
+        let planned = [new(), killed].map(|item| planned(item, GroupId(1), &ranges));
+        assert_eq!(planned.map(|item| (item.group, item.is_killed)), [(GroupId(1), false), (ACROSS, true)]);
+    }
+}

@@ -41,6 +41,7 @@ enum Blocks {
 #[derive(Clone, Copy)]
 struct Wait {
     since: Time,
+    timeout: Time,
     loads: u8,
     /// Its time is too short for more loads that the cache may not keep.
     is_late: bool,
@@ -76,17 +77,24 @@ pub(crate) struct ColdLanes {
     killed: VecDeque<ReplyTo>,
 }
 
-/// A lane, by its node if that is another one. The cold steps of a node wait together, and its warm ones pass them.
-pub(crate) type LaneName = (Option<raft::NodeId>, Lane);
+/// The name of a cold lane.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LaneName {
+    /// Its node, if that is another one.
+    node: Option<raft::NodeId>,
+    lane: Lane,
+    /// A step waits alone, and is named by its shard and its number there.
+    step: Option<(Option<u16>, u64)>,
+}
 
 pub(crate) fn lane_of(to: ReplyTo) -> LaneName {
-    match to {
-        ReplyTo::Peer { node, .. } if runtime::mutant!("write.cold_holds_its_node") => {
-            (Some(node), Lane::Node)
-        }
-        ReplyTo::Peer { node, .. } => (Some(node), to.lane().name()),
-        _ => (None, to.lane().name()),
-    }
+    let (node, request) = match to {
+        ReplyTo::Peer { node, shard, sequence, .. } => (Some(node), Some((Some(shard), sequence))),
+        _ => (None, to.ticket().map(|ticket| (ticket.origin, ticket.reply))),
+    };
+    let is_merged = node.is_some() && runtime::mutant!("write.cold_holds_its_node");
+    let lane = if is_merged { Lane::Node } else { to.lane().name() };
+    LaneName { node, lane, step: request.filter(|_| !lane.keeps_order()) }
 }
 
 fn window_after(loads: u8) -> usize {
@@ -151,7 +159,7 @@ impl ColdLanes {
                 starved = Some(name);
             }
             let is_far_behind = |lane: &ColdLane| lane.requests.len() >= window_after(lane.wait.loads);
-            self.has_other_lanes |= name != (None, Lane::Node);
+            self.has_other_lanes |= name != LaneName::default();
             if starved == Some(name) || !(self.has_other_lanes || has_lately_missed) || !needs_probe(request)
             {
                 self.warmths[place].1 = Warmth::Warm;
@@ -208,7 +216,7 @@ impl ColdLanes {
         let to = request.head.reply_to;
         let (since, loads) = self.wait_of(to).map_or((now, 0), |wait| (wait.since, wait.loads));
         let [waited, allowed] = [now, timeout].map(|time| time.0.saturating_sub(since.0));
-        let wait = Wait { since, loads, is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR };
+        let wait = Wait { since, timeout, loads, is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR };
         let new = ColdLane { requests: VecDeque::new(), bytes: 0, blocks: Blocks::Requested, wait };
         let lane = self.lanes.entry(lane_of(to)).or_insert(new);
         lane.bytes += request.bytes.len();
@@ -267,11 +275,13 @@ impl ColdLanes {
     /// Drops the requests of a node that will send them again.
     pub(super) fn drop_node(&mut self, node: raft::NodeId) {
         self.lanes
-            .retain(|(origin, _), _| *origin != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
+            .retain(|name, _| name.node != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
     }
 
     /// Gives `refuse` the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Time, mut refuse: impl FnMut(&RequestHead)) {
+        // A step that times out in the queue leaves its name behind, which no later request has.
+        self.woken.retain(|name, (_, wait)| name.step.is_none() || wait.timeout > now);
         self.lanes.retain(|_, ColdLane { requests, bytes, .. }| {
             let overdue = requests.iter().take_while(|request| request.head.deadline <= now).count();
             for request in requests.drain(..overdue) {
@@ -288,6 +298,7 @@ mod tests {
     use raft::GroupId;
 
     use super::*;
+    use crate::request::{Purpose, Ticket, offers};
 
     #[test]
     fn a_request_that_keeps_missing_leaves_most_of_its_time_for_its_group() {
@@ -303,6 +314,27 @@ mod tests {
             })
         };
         assert_eq!([1, 100, 600].map(loads_aside), [32, 12, 4].map(Some));
+    }
+
+    #[test]
+    fn a_step_that_starves_leaves_the_other_steps_of_its_node_aside() {
+        let [starving, other] = [1, 2].map(|number| {
+            let to = Ticket::new(runtime::SocketId::NONE, number, Purpose::Step { round: 0, group: GroupId(1) });
+            RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Client(to), Time(8000))
+        });
+        let (mut lanes, mut queue) = (ColdLanes::default(), Vec::new());
+        for load in 1..=LOADS_MAX {
+            for head in std::iter::once(starving).chain((load == LOADS_MAX).then_some(other)) {
+                lanes.add(Time(0), head.deadline, Request { head, bytes: Vec::new() });
+            }
+            lanes.note_taken(queue.len());
+            lanes.await_load(load.into());
+            assert!(lanes.end_load(load.into()));
+            queue = Vec::from_iter(lanes.take_loaded().into_iter().map(|request| (request.head, request.bytes)));
+        }
+        assert_eq!(lanes.choose_probes(&offers(&queue), true, |_| true), [1]);
+        lanes.expire(Time(8000), |_| {});
+        assert!(lanes.woken.is_empty());
     }
 
     #[test]

@@ -23,6 +23,7 @@ const PROGRESS_AFTER_MISS: u64 = 1024;
 fn may_wait_aside(head: &RequestHead) -> bool {
     match head.reply_to.lane() {
         // A recovery would abort a Prepare that waits, and later requests rely on the place of a Commit.
+        Lane::Step if runtime::mutant!("locks.cold_prepare_waits") => true,
         Lane::Step => head.kind == Kind::Read && !runtime::mutant!("locks.cold_step_holds_all"),
         _ => matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide),
     }

@@ -134,11 +134,7 @@ impl Paused {
 
     /// Ends the script that the task runs. False: it runs none.
     pub(crate) fn kill_script(&mut self) -> bool {
-        let is_deciding = matches!(self.doing, Doing::Deciding(_));
-        if is_deciding {
-            self.task.kill();
-        }
-        is_deciding
+        matches!(self.doing, Doing::Deciding(_)) && self.task.kill()
     }
 }
 
