@@ -5,12 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 const EVENT: &str = "raw_syscalls:sys_enter";
 
-/// How many system calls `processes` make while `load` runs, which `perf` starts once it counts. `None` without `perf` or the right to use it.
-pub fn count(processes: &[u32], load: &Command) -> Option<u64> {
-    counted(&perf(processes).arg(load.get_program()).args(load.get_args()).output().ok()?)
-}
-
-/// The same for a load that this process makes. It is not run if nothing can be counted.
+/// How many system calls `processes` make while `load` runs. `None`: there is no `perf` or no right to use it, and the load is not run.
 pub fn count_during(
     processes: &[u32],
     load: impl FnOnce() -> anyhow::Result<()>,
@@ -58,12 +53,5 @@ mod tests {
         assert_eq!(parse("noise\n5855,,raw_syscalls:sys_enter,1003188730,100.00,,\n"), Some(5855));
         assert_eq!(parse("<not counted>,,raw_syscalls:sys_enter,0,100.00,,\n"), None);
         assert_eq!(parse("Error: no permission\n"), None);
-    }
-
-    #[test]
-    fn a_load_that_fails_counts_for_nothing() {
-        let mut load = Command::new("sh");
-        load.args(["-c", "exit 3"]);
-        assert_eq!(count(&[std::process::id()], &load), None);
     }
 }

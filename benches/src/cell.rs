@@ -10,9 +10,13 @@ use testkit::process::{Cluster, Redis};
 
 use crate::disk::Device;
 use crate::host;
-use crate::keyspace::Route;
 use crate::load::{self, Operation, Run, Shape};
 
+/// A cluster has leaders within this.
+pub const LEADERS_TIME: Duration = Duration::from_secs(30);
+/// What Redis is started with: every reply after a sync, no rewriting of its log in between.
+pub const REDIS_ARGS: [&str; 8] =
+    ["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0"];
 /// A client that uses more of a core than this is itself what is measured.
 const CLIENT_BOUND: f64 = 0.9;
 /// Requests of the first look at a side that nothing is known about.
@@ -43,8 +47,6 @@ pub struct Side<'a> {
     pub name: &'static str,
     /// Where the load goes.
     pub address: SocketAddr,
-    /// How it goes there.
-    pub route: Route,
     /// The processes that do the work.
     pub processes: Vec<u32>,
     /// Whose replicas must have applied everything before the clock stops.
@@ -99,19 +101,13 @@ pub fn requests_for(rate: f64, time: Duration) -> u64 {
 impl<'a> Side<'a> {
     /// One Redis.
     pub fn of_redis(name: &'static str, redis: &Redis) -> Side<'a> {
-        Side {
-            name,
-            address: redis.address(),
-            route: Route::Plain,
-            processes: vec![redis.id()],
-            cluster: None,
-        }
+        Side { name, address: redis.address(), processes: vec![redis.id()], cluster: None }
     }
 
     /// Our cluster: plain clients talk to its first node.
-    pub fn of_cluster(name: &'static str, cluster: &'a Cluster, route: Route) -> Side<'a> {
+    pub fn of_cluster(name: &'static str, cluster: &'a Cluster) -> Side<'a> {
         let processes = cluster.ids().filter_map(|id| cluster.process_id(id)).collect();
-        Side { name, address: cluster.address(1), route, processes, cluster: Some(cluster) }
+        Side { name, address: cluster.address(1), processes, cluster: Some(cluster) }
     }
 }
 
@@ -125,7 +121,7 @@ impl Target for Side<'_> {
     }
 
     fn load(&self, shape: Shape, requests: u64) -> anyhow::Result<Run> {
-        load::run(self.address, self.route, shape, requests)
+        load::run(self.address, shape, requests)
     }
 
     fn wait_applied(&self, time: Duration) -> anyhow::Result<()> {
@@ -201,10 +197,8 @@ mod tests {
     fn a_cell_of_redis_is_measured() {
         let Some(redis) = Redis::start() else { return };
         let side = Side::of_redis("redis", &redis);
-        assert!(
-            (keyspace::fill(redis.address(), Route::Plain).unwrap() - 100.0).abs() < 1e-9,
-            "every key is there"
-        );
+        keyspace::fill(redis.address()).unwrap();
+        assert_eq!(keyspace::count(redis.address()).unwrap(), keyspace::KEYS);
         let device = Device::of(&std::env::current_dir().unwrap()).unwrap();
         let times = Times { warm_up: Duration::from_millis(200), measured: Duration::from_millis(500) };
         for operation in [Operation::Set, Operation::Get] {
@@ -213,6 +207,5 @@ mod tests {
             assert!(cell.rate > 1000.0 && cell.p50_ms > 0.0 && cell.p99_ms >= cell.p50_ms, "{cell:?}");
             assert!(cell.cpu_micros > 0.0 && cell.client_core > 0.0, "{cell:?}");
         }
-        assert!(load::set_latency(redis.address(), Duration::from_millis(100)).unwrap() > Duration::ZERO);
     }
 }

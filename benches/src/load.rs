@@ -1,15 +1,14 @@
-//! Load from `redis-benchmark`, unmodified, and latency of a single client.
+//! Load from `redis-benchmark`, unmodified.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use testkit::client::{Client, Value};
 
 use crate::host;
-use crate::keyspace::{self, Route, VALUE_BYTES};
+use crate::keyspace::{self, VALUE_BYTES};
 
 /// Connections of a load, unless their number is what is compared.
 pub const CONNECTIONS: u64 = 64;
@@ -75,9 +74,9 @@ pub struct Run {
 }
 
 /// Sends `requests` of a shape to `address` and waits for all replies.
-pub fn run(address: SocketAddr, route: Route, shape: Shape, requests: u64) -> anyhow::Result<Run> {
+pub fn run(address: SocketAddr, shape: Shape, requests: u64) -> anyhow::Result<Run> {
     let requests = requests.max(shape.connections * shape.pipeline);
-    run_command(command(address, route, shape, requests), requests)
+    run_command(command(address, shape, requests), requests)
 }
 
 /// Runs a command that sends `requests` of one test, and reads what it reports.
@@ -109,19 +108,13 @@ pub fn benchmark_with(program: &Path, address: SocketAddr) -> Command {
 }
 
 /// The command that sends `requests` of a shape.
-pub fn command(address: SocketAddr, route: Route, shape: Shape, requests: u64) -> Command {
+pub fn command(address: SocketAddr, shape: Shape, requests: u64) -> Command {
     let mut command = benchmark(address);
     command.args(["-t", shape.operation.name(), "-d", &VALUE_BYTES.to_string()]);
-    for (flag, value) in [
-        ("-c", shape.connections),
-        ("-P", shape.pipeline),
-        ("-n", requests),
-        ("-r", keyspace::random_range(route)),
-    ] {
+    for (flag, value) in
+        [("-c", shape.connections), ("-P", shape.pipeline), ("-n", requests), ("-r", keyspace::KEYS)]
+    {
         command.args([flag, &value.to_string()]);
-    }
-    if route == Route::Cluster {
-        command.arg("--cluster");
     }
     command
 }
@@ -141,23 +134,6 @@ fn parse(text: &str) -> anyhow::Result<[f64; 3]> {
         Ok(values.get(at).context("a short line")?.parse()?)
     };
     Ok([value("rps")?, value("p50_latency_ms")?, value("p99_latency_ms")?])
-}
-
-/// The median latency of SETs by one client on one connection, one after the other, for `time`.
-pub fn set_latency(address: SocketAddr, time: Duration) -> anyhow::Result<Duration> {
-    let mut client = Client::connect(address, Duration::from_secs(10))?;
-    let value = vec![b'v'; VALUE_BYTES];
-    let end = Instant::now() + time;
-    let mut durations = Vec::new();
-    while Instant::now() < end {
-        let key = keyspace::key(fastrand::u64(0..keyspace::KEYS));
-        let before = Instant::now();
-        let reply = client.call(&[b"SET", key.as_bytes(), &value])?;
-        durations.push(before.elapsed());
-        ensure!(reply == Value::Simple("OK".to_string()), "SET answered {reply:?}");
-    }
-    durations.sort_unstable();
-    durations.get(durations.len() / 2).copied().context("no SET was answered")
 }
 
 #[cfg(test)]

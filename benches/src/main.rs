@@ -10,15 +10,12 @@ mod calls;
 mod cell;
 mod disk;
 mod etcd;
-mod half_load;
 mod host;
 mod idle;
 mod keyspace;
 mod load;
 mod log;
-mod map;
 mod peers;
-mod redis;
 mod replication;
 mod rounds;
 mod snapshot;
@@ -87,7 +84,7 @@ enum What {
         #[command(flatten)]
         settings: peers::commands::Settings,
     },
-    /// Further tables of the page of benchmarks: data beyond memory, shards, job queues, groups and growth.
+    /// Further tables of the page of benchmarks: memory, data beyond it, shards, job queues, groups, growth and the map.
     Tables {
         /// Where all data goes [default: a fresh directory below the current one].
         #[arg(long)]
@@ -96,7 +93,7 @@ enum What {
         settings: peers::tables::Settings,
     },
     /// Three ringraft nodes against one redis-server that syncs every write. With the defaults it takes
-    /// about 20 minutes and 20 GB of disk.
+    /// about 8 minutes and 10 GB of disk.
     Redis {
         #[command(flatten)]
         servers: Servers,
@@ -130,18 +127,6 @@ enum What {
         /// Measured seconds of each cell.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
-    },
-    /// The map as a storage backend beside fjall and redb, with every commit synced. With the defaults it takes about 10 minutes.
-    Map {
-        /// Where all data goes [default: a fresh directory below the current one].
-        #[arg(long)]
-        dir: Option<PathBuf>,
-        /// Rounds; the figures are medians over them.
-        #[arg(long, default_value_t = 3)]
-        rounds: u32,
-        /// The number of keys.
-        #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(10_000..))]
-        keys: u64,
     },
     /// One node of a map, for `compare etcd`.
     #[command(hide = true)]
@@ -256,13 +241,12 @@ fn main() -> anyhow::Result<ExitCode> {
         What::Peers { dir, settings } => return peers::run(fresh(dir)?.path(), &settings).map(exit_code),
         What::Commands { dir, settings } => peers::commands::run(fresh(dir)?.path(), &settings)?,
         What::Tables { dir, settings } => peers::tables::run(fresh(dir)?.path(), &settings)?,
-        What::Redis { servers, seconds } => return servers.compare(seconds, redis::run),
+        What::Redis { servers, seconds } => return servers.compare(seconds, peers::presets::strings),
         What::Tls { servers, seconds } => return servers.compare(seconds, tls::run),
         What::Types { dir, settings } => return types::run(fresh(dir)?.path(), &settings).map(exit_code),
         What::Etcd { cells, servers, seconds } => {
             return servers.compare(seconds, |dir, settings| etcd::run(dir, settings, &cells));
         }
-        What::Map { dir, rounds, keys } => map::run(fresh(dir)?.path(), rounds.max(1), keys)?,
         What::MapNode(node) => node.serve()?,
         What::Watches { servers, seconds } => return servers.compare(seconds, watches::run),
         What::Raft { rounds, share_min } => {

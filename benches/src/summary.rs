@@ -15,6 +15,12 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     }
 }
 
+/// The distance of the furthest value from the median.
+pub fn spread(values: impl Iterator<Item = f64> + Clone) -> f64 {
+    let middle = median(values.clone());
+    values.map(|value| (value - middle).abs()).fold(0.0, f64::max)
+}
+
 /// Percentiles of some times, in milliseconds; 100 is the longest. `None` without any time.
 pub fn percentiles_ms<const N: usize>(mut times: Vec<Duration>, percents: [usize; N]) -> Option<[f64; N]> {
     times.sort_unstable();

@@ -13,11 +13,11 @@ use anyhow::Context;
 use ringraft::cli::certificates::Certificates;
 use testkit::process::{Cluster, Options, Redis, find_program, free_ports};
 
+use crate::cell::{LEADERS_TIME, REDIS_ARGS};
 use crate::cell::{Side, Target};
 use crate::disk::Device;
-use crate::keyspace::{self, Route};
+use crate::keyspace;
 use crate::load::{self, CONNECTIONS, Operation, Run, Shape};
-use crate::redis::{LEADERS_TIME, REDIS_ARGS};
 use crate::rounds::{Results, Rounds};
 use crate::summary::ratio_line;
 use crate::verdict::{Settings, Verdict, judge};
@@ -44,7 +44,7 @@ impl Target for UnderTls<'_> {
 
     fn load(&self, shape: Shape, requests: u64) -> anyhow::Result<Run> {
         let requests = requests.max(shape.connections * shape.pipeline);
-        let mut command = load::command(self.side.address, self.side.route, shape, requests);
+        let mut command = load::command(self.side.address, shape, requests);
         command.args(["--tls", "--cacert"]).arg(&self.ca);
         load::run_command(command, requests)
     }
@@ -96,22 +96,14 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let args = ["--tls-cert", &cert, "--tls-key", &key, "--secret-file", &secret].map(str::to_owned).to_vec();
     let secured = start("secured", args)?;
 
-    let of_redis = |name, port| Side {
-        name,
-        address: (redis.address().ip(), port).into(),
-        route: Route::Plain,
-        processes: vec![redis.id()],
-        cluster: None,
-    };
+    let of_redis =
+        |name, port| Side { address: (redis.address().ip(), port).into(), ..Side::of_redis(name, &redis) };
     let under_tls = |side| UnderTls { side, ca: made.ca.clone() };
-    let clear =
-        [of_redis("redis", redis.address().port()), Side::of_cluster("ringraft", &plain, Route::Plain)];
-    let secured = [
-        under_tls(of_redis("redis, TLS", port)),
-        under_tls(Side::of_cluster("ringraft, TLS", &secured, Route::Plain)),
-    ];
+    let clear = [of_redis("redis", redis.address().port()), Side::of_cluster("ringraft", &plain)];
+    let secured =
+        [under_tls(of_redis("redis, TLS", port)), under_tls(Side::of_cluster("ringraft, TLS", &secured))];
     for address in [clear[0].address, clear[1].address, secured[1].side.address] {
-        keyspace::fill(address, Route::Plain)?;
+        keyspace::fill(address)?;
     }
     let shapes = [Operation::Set, Operation::Get].into_iter().flat_map(|operation| {
         PIPELINES.map(|pipeline| Shape { operation, connections: CONNECTIONS, pipeline })

@@ -10,7 +10,7 @@ use crate::host;
 /// How long what ran before us may take to leave the load average.
 const QUIET_TIME: Duration = Duration::from_secs(180);
 /// How long a look at the disk takes.
-pub const PROBE_TIME: Duration = Duration::from_secs(3);
+const PROBE_TIME: Duration = Duration::from_secs(3);
 /// A disk whose sync time moved by more than this share was somebody else's, too.
 pub const DRIFT_MAX: f64 = 0.2;
 

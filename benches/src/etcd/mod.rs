@@ -24,7 +24,7 @@ use crate::callers::{Callers, PER_CONNECTION};
 use crate::calls;
 use crate::cell::{Side, Target, requests_for};
 use crate::disk::Device;
-use crate::keyspace::{self, KEYS, Route};
+use crate::keyspace::{self, KEYS};
 use crate::load::{Operation, Shape};
 use crate::rounds::{Results, Rounds};
 use crate::summary::{limit_line, ratio_line};
@@ -132,8 +132,8 @@ fn measure(
     let options = Options { dir: Some(dir.path().to_path_buf()), ..Options::default() };
     let cluster = Cluster::start(&options).map_err(anyhow::Error::msg)?;
     cluster.wait_leaders(LEADER_TIME).map_err(anyhow::Error::msg)?;
-    let ours = Side::of_cluster("ringraft", &cluster, Route::Plain);
-    keyspace::fill(ours.address, ours.route)?;
+    let ours = Side::of_cluster("ringraft", &cluster);
+    keyspace::fill(ours.address)?;
     let all_exist = || -> anyhow::Result<()> {
         let counts = [etcd.count()?, keyspace::count(ours.address)?];
         ensure!(counts == [KEYS; 2], "etcd and ringraft hold {counts:?} keys, not {KEYS} each");

@@ -17,6 +17,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use testkit::process::build_dir;
 
+pub use self::parts::presets;
 use self::parts::{Part, Setup};
 use self::report::{Report, pages};
 use self::servers::programs::Programs;
@@ -79,7 +80,7 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
     let parts: Vec<Part> = Part::value_variants().iter().copied().filter(is_chosen).collect();
     let peers = settings.peers.clone().unwrap_or_else(|| built.join("peers"));
     let programs = Programs::find(&peers, parts.iter().flat_map(|part| part.peers()), !settings.quick)?;
-    let turns = Turns { rounds: settings.rounds, time: settings.seconds };
+    let turns = Turns { rounds: settings.rounds, time: settings.seconds, warm_up: Duration::ZERO };
     let cores = u16::try_from(std::thread::available_parallelism()?.get())?;
 
     let mut report =

@@ -1,6 +1,6 @@
 //! The order and the size of the runs: all rounds of one row before the next row, with the sides in turns.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
@@ -17,6 +17,8 @@ const GROWTH_MAX: u64 = 16;
 pub(super) struct Turns {
     pub(super) rounds: u32,
     pub(super) time: Duration,
+    /// The least time of the runs before each measured one.
+    pub(super) warm_up: Duration,
 }
 
 impl Turns {
@@ -54,17 +56,19 @@ impl Turns {
         mut requests: u64,
         mut run: impl FnMut(u64) -> anyhow::Result<Cell>,
     ) -> anyhow::Result<Cell> {
+        let began = Instant::now();
         loop {
-            let cell = run(requests)?;
+            let (is_warm, cell) = (began.elapsed() >= self.warm_up, run(requests)?);
             // redis-benchmark reports a rate of 0 for a run of less than a millisecond.
             if cell.rate == 0.0 {
                 requests *= GROWTH_MAX;
                 continue;
             }
-            if requests >= requests_for(cell.rate, self.time / 2) {
+            if is_warm && requests >= requests_for(cell.rate, self.time / 2) {
                 return Ok(cell);
             }
-            requests = requests_for(cell.rate, self.time).min(requests * GROWTH_MAX);
+            let time = self.warm_up.checked_sub(began.elapsed()).unwrap_or(self.time);
+            requests = requests_for(cell.rate, time).min(requests * GROWTH_MAX);
         }
     }
 }
@@ -80,7 +84,7 @@ mod tests {
             runs.push((side, requests));
             Ok(Cell { rate: [100.0, if requests > 50 { 8000.0 } else { 0.0 }][side], ..Cell::default() })
         };
-        let turns = Turns { rounds: 2, time: Duration::from_secs(1) };
+        let turns = Turns { rounds: 2, time: Duration::from_secs(1), warm_up: Duration::ZERO };
         let results = turns.measure(vec!["SET".into()], vec!["slow".into(), "fast".into()], run).unwrap();
         assert_eq!(runs, [(0, 50), (1, 50), (1, 800), (1, 8000), (1, 8000), (0, 100)]);
         assert_eq!(results.ratios(1).collect::<Vec<_>>(), [("SET", 80.0)]);

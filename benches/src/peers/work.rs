@@ -36,7 +36,7 @@ enum Data {
     },
 }
 
-/// A command. In its line `#` is a random number below [`KEYS`], `$value` a value and `$script` a rate limiter.
+/// A command. In its line `#` is a random number, `$value` a value and `$script` a rate limiter.
 #[derive(Clone, Copy)]
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -61,18 +61,41 @@ pub(super) const COMMANDS: [Command; 14] = [
         key:# $value key:# $value key:# $value key:# $value key:# $value",
     ),
     write("LPUSH", "LPUSH list $value"),
-    Command { name: "LPOP", line: "LPOP pool", data: Data::Pool { count: "LLEN", add: "RPUSH", words: 1 } },
+    Command { name: "LPOP", line: "LPOP pool", data: LIST },
     write("HSET", "HSET hash element:# $value"),
     write("SADD", "SADD set element:#"),
-    Command { name: "SPOP", line: "SPOP pool", data: Data::Pool { count: "SCARD", add: "SADD", words: 1 } },
+    Command { name: "SPOP", line: "SPOP pool", data: MEMBERS },
     write("ZADD", "ZADD sorted # element:#"),
-    Command {
-        name: "ZPOPMIN",
-        line: "ZPOPMIN pool",
-        data: Data::Pool { count: "ZCARD", add: "ZADD", words: 2 },
-    },
+    Command { name: "ZPOPMIN", line: "ZPOPMIN pool", data: SCORES },
     write("XADD", "XADD stream MAXLEN 100000 * field $value"),
     write("EVAL", "EVAL $script 1 calls:#"),
+];
+
+const LIST: Data = Data::Pool { count: "LLEN", add: "RPUSH", words: 1 };
+const MEMBERS: Data = Data::Pool { count: "SCARD", add: "SADD", words: 1 };
+const SCORES: Data = Data::Pool { count: "ZCARD", add: "ZADD", words: 2 };
+
+/// The tests that `redis-benchmark` runs without `-t`.
+pub(super) const DEFAULT_TESTS: [Command; 19] = [
+    write("ping_inline", "-t ping_inline"),
+    write("ping_mbulk", "-t ping_mbulk"),
+    write("set", "-t set"),
+    Command { name: "get", ..GET },
+    write("incr", "-t incr"),
+    write("lpush", "-t lpush"),
+    write("rpush", "-t rpush"),
+    Command { name: "lpop", line: "LPOP pool", data: LIST },
+    Command { name: "rpop", line: "RPOP pool", data: LIST },
+    write("sadd", "-t sadd"),
+    write("hset", "-t hset"),
+    Command { name: "spop", line: "SPOP pool", data: MEMBERS },
+    write("zadd", "-t zadd"),
+    Command { name: "zpopmin", line: "ZPOPMIN pool", data: SCORES },
+    Command { name: "lrange_100", line: "LRANGE pool 0 99", data: LIST },
+    Command { name: "lrange_300", line: "LRANGE pool 0 299", data: LIST },
+    Command { name: "lrange_500", line: "LRANGE pool 0 499", data: LIST },
+    Command { name: "lrange_600", line: "LRANGE pool 0 599", data: LIST },
+    write("mset", "-t mset"),
 ];
 
 /// The load of one row.
@@ -82,12 +105,14 @@ pub(super) struct Work {
     pub(super) value_bytes: usize,
     pub(super) connections: u64,
     pub(super) pipeline: u64,
+    /// The bound of its random numbers.
+    pub(super) keys: u64,
 }
 
 impl Work {
     /// A command with the defaults of `redis-benchmark`.
     pub(super) fn new(command: Command, pipeline: u64) -> Work {
-        Work { command, value_bytes: VALUE_BYTES, connections: CONNECTIONS, pipeline }
+        Work { command, value_bytes: VALUE_BYTES, connections: CONNECTIONS, pipeline, keys: KEYS }
     }
 
     /// The command, and each setting that is not the default.
@@ -109,7 +134,7 @@ impl Work {
         }
         match self.command.data {
             Data::Strings if !is_repeated => {
-                for batch in 0..KEYS / FILL_BATCH {
+                for batch in 0..self.keys.div_ceil(FILL_BATCH) {
                     let value = self.value();
                     let pair = |at| [keyspace::key(batch * FILL_BATCH + at), value.clone()];
                     call(&mut client, &["MSET"], (0..FILL_BATCH).flat_map(pair))?;
@@ -136,7 +161,8 @@ impl Work {
         let most = if matches!(self.command.data, Data::Pool { .. }) { POPS_MAX } else { u64::MAX };
         let requests = requests.min(most).next_multiple_of(self.connections * self.pipeline);
         let mut command = load::benchmark_with(program, address);
-        for (flag, value) in [("-c", self.connections), ("-P", self.pipeline), ("-n", requests), ("-r", KEYS)]
+        for (flag, value) in
+            [("-c", self.connections), ("-P", self.pipeline), ("-n", requests), ("-r", self.keys)]
         {
             command.args([flag, &value.to_string()]);
         }

@@ -12,10 +12,14 @@ use testkit::process::{Cluster, Options, Redis, build_dir};
 
 use self::loads::{LARGE, Load, SMALL};
 use self::side::{PIPELINE, Side};
+use super::report::{machine, pages};
 use super::servers::programs::{Programs, REDIS};
+use crate::cell::{LEADERS_TIME, REDIS_ARGS};
+use crate::disk::Device;
 use crate::host::ThreadTimes;
-use crate::redis::{LEADERS_TIME, REDIS_ARGS};
 
+/// The name of its place in the page of benchmarks.
+const TABLE: &str = "commands";
 /// The most requests of one turn, and their most bytes.
 const TURN_REQUESTS_MAX: usize = 8192;
 const TURN_BYTES_MAX: usize = 32 << 20;
@@ -33,6 +37,9 @@ pub struct Settings {
     /// Where micromamba installs Redis [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
+    /// Also write the table into docs/BENCHMARKS.md of this checkout.
+    #[arg(long, value_name = "CHECKOUT", conflicts_with = "commands")]
+    write: Option<PathBuf>,
 }
 
 /// Where the keys of a load are when it begins.
@@ -114,6 +121,7 @@ impl<'p> Servers<'p> {
 
 /// Runs the comparison in `dir`, and prints its table.
 pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
+    settings.write.iter().try_for_each(|checkout| pages::check_table(checkout, TABLE))?;
     let mut loads = [loads::all(SMALL)?, loads::all(LARGE)?];
     for name in &settings.commands {
         ensure!(
@@ -152,6 +160,16 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
             }
         }
     }
-    println!("{}\n{}", report::text(&cells), programs.describe());
-    Ok(())
+    let (table, summary) = report::table_and_summary(&cells);
+    let summary = format!(
+        "{summary}\nThis is one run of `compare commands --seconds {}`. {}\nAll ran on one machine ({}).\n",
+        settings.seconds.as_secs_f64(),
+        programs.describe(),
+        machine(&Device::of(dir)?)
+    );
+    println!("{table}\n{summary}");
+    let text = format!(
+        "{summary}\n<details>\n<summary>All loads, the dearest first</summary>\n\n{table}\n</details>\n"
+    );
+    settings.write.iter().try_for_each(|checkout| pages::write_table(checkout, TABLE, &text))
 }

@@ -16,7 +16,7 @@ fn mean<'c>(cells: impl IntoIterator<Item = &'c Cell>) -> f64 {
     (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp()
 }
 
-pub(super) fn text(cells: &[Cell]) -> String {
+pub(super) fn table_and_summary(cells: &[Cell]) -> (String, String) {
     let mut by_line = BTreeMap::<_, Vec<&Cell>>::new();
     cells.iter().for_each(|cell| by_line.entry(cell.load.line).or_default().push(cell));
     let mut rows = Vec::from_iter(by_line.into_values().map(|own| (mean(own.iter().copied()), own)));
@@ -32,12 +32,11 @@ pub(super) fn text(cells: &[Cell]) -> String {
         [own[0].load.line.replace(['{', '}'], ""), format!("{ratio:.2}")].into_iter().chain(shown).collect()
     };
     let heads = ["load", "mean", "small", "small, restarted", "large", "large, restarted"];
-    format!(
-        "{}\nA cell is Redis's CPU for a request over ringraft's, with ringraft's in parentheses.\n\
+    let summary = format!(
+        "A cell is Redis's CPU for a request over ringraft's, with ringraft's in parentheses.\n\
         The geometric mean of all cells is {:.2}, and {} of {} loads are below {BEHIND}.\n\
         Up to {CONNECTIONS} connections send pipelines of {PIPELINE} to one shard, and both servers sync.\n\
         A small value has {} elements or {} bytes, and a large one {} or {}.",
-        markdown(heads.into_iter(), rows.iter().map(row)),
         mean(cells),
         rows.iter().filter(|(ratio, _)| *ratio < BEHIND).count(),
         rows.len(),
@@ -45,5 +44,6 @@ pub(super) fn text(cells: &[Cell]) -> String {
         SMALL.string_bytes,
         LARGE.elements,
         LARGE.string_bytes,
-    )
+    );
+    (markdown(heads.into_iter(), rows.iter().map(row)), summary)
 }

@@ -4,7 +4,7 @@ use ringraft::cli::load::{Bound, Workload};
 
 use super::setup::{Setup, Sides};
 use super::shards::send;
-use crate::keyspace::{self, KEYS, Route, VALUE_BYTES};
+use crate::keyspace::{self, KEYS, VALUE_BYTES};
 use crate::peers::report::{Figure, Section};
 use crate::peers::servers::ours::Nodes;
 use crate::peers::servers::programs::VALKEY;
@@ -77,7 +77,7 @@ fn start(setup: &Setup<'_>, cores: u16) -> anyhow::Result<Sides> {
         sides.push((server.name.clone(), Box::new(Single::named(server, &setup.new_dir()?, cores)?)));
     }
     for (_, server) in &sides {
-        keyspace::fill(server.leader()?.0, Route::Plain)?;
+        keyspace::fill(server.leader()?.0)?;
     }
     Ok(sides)
 }

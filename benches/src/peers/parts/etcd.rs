@@ -4,7 +4,7 @@ use super::setup::Setup;
 use crate::callers::{Callers, PER_CONNECTION};
 use crate::cell::{self, Target};
 use crate::etcd::{Access, Etcd, MEMBERS, MapCluster};
-use crate::keyspace::{self, Route, VALUE_BYTES};
+use crate::keyspace::{self, VALUE_BYTES};
 use crate::load::{Operation, Shape};
 use crate::peers::report::{Figure, Section};
 use crate::peers::servers::Server;
@@ -27,13 +27,13 @@ pub(super) fn measure(setup: &Setup<'_>) -> anyhow::Result<Vec<Section>> {
         stores.push((name, Box::new(map)));
     }
     let server = Nodes::start(&setup.options(u16::try_from(MEMBERS)?, 1)?, None)?;
-    keyspace::fill(server.leader()?.0, Route::Plain)?;
+    keyspace::fill(server.leader()?.0)?;
 
     let (mut names, mut rows) = (Vec::new(), Vec::new());
     for (name, operation, command) in [("put", Operation::Set, SET), ("get", Operation::Get, GET)] {
         for connections in CALLERS {
             names.push(format!("{name}, {connections} at once"));
-            let work = Work { command, value_bytes: VALUE_BYTES, connections, pipeline: 1 };
+            let work = Work { value_bytes: VALUE_BYTES, connections, ..Work::new(command, 1) };
             rows.push((Shape { operation, connections, pipeline: 1 }, work));
         }
     }

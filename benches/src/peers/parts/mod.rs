@@ -4,6 +4,7 @@ mod commands;
 mod cores;
 mod delay;
 mod etcd;
+pub mod presets;
 mod setup;
 mod shards;
 

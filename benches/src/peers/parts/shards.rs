@@ -11,7 +11,7 @@ use testkit::process::{Options, Redirect};
 
 use super::setup::Setup;
 use crate::host;
-use crate::keyspace::{self, KEYS, Route, VALUE_BYTES};
+use crate::keyspace::{self, KEYS, VALUE_BYTES};
 use crate::load::Run;
 use crate::peers::report::{Figure, Section};
 use crate::peers::servers::Server;
@@ -26,7 +26,7 @@ pub(super) fn measure(setup: &Setup<'_>) -> anyhow::Result<Vec<Section>> {
     let (mut names, mut sides) = (Vec::new(), Vec::new());
     for shards in (0..=setup.cores.ilog2()).map(|power| 1 << power) {
         let node = Nodes::start(&Options { redirect: Redirect::Moved, ..setup.options(1, shards)? }, None)?;
-        keyspace::fill(node.leader()?.0, Route::Plain)?;
+        keyspace::fill(node.leader()?.0)?;
         names.push(format!("{shards} shard{}", if shards == 1 { "" } else { "s" }));
         sides.push(node);
     }

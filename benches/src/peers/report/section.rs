@@ -2,7 +2,7 @@
 
 use crate::cell::Cell;
 use crate::rounds::Results;
-use crate::summary::median;
+use crate::summary::{median, spread};
 
 /// The figure of a cell that a section shows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub(super) enum Standing {
 #[derive(Clone, Copy)]
 pub(super) struct Value {
     pub(super) number: f64,
+    /// The [`spread`] of the rounds. A ratio has 0.
+    pub(super) spread: f64,
     pub(super) is_client_bound: bool,
 }
 
@@ -84,6 +86,7 @@ impl Section {
     ) -> Section {
         let value = |cells: &Vec<Cell>| Value {
             number: median(cells.iter().map(|cell| figure.of(cell))),
+            spread: spread(cells.iter().map(|cell| figure.of(cell))),
             is_client_bound: figure == Figure::Rate && cells.iter().any(Cell::is_client_bound),
         };
         let sides = results
@@ -111,6 +114,7 @@ impl Section {
             let (own, base) = (highest(&[side], row)?, highest(bases, row)?);
             Some(Value {
                 number: own.number / base.number,
+                spread: 0.0,
                 is_client_bound: own.is_client_bound || base.is_client_bound,
             })
         };
@@ -128,8 +132,11 @@ impl Section {
 
     /// Adds the ratio of each side to the first row of the first side.
     pub(crate) fn over_first_cell(mut self) -> Section {
-        let relative =
-            |value: &Value| Value { number: value.number / self.sides[0].values[0].number, ..*value };
+        let relative = |value: &Value| Value {
+            number: value.number / self.sides[0].values[0].number,
+            spread: 0.0,
+            ..*value
+        };
         self.ratios = self
             .sides
             .iter()

@@ -19,10 +19,13 @@ pub(super) fn marks() -> String {
 impl Value {
     /// The value as a rate, or else with two decimals.
     pub(super) fn text(self, is_rate: bool) -> String {
-        let mark = if self.is_client_bound { "†" } else { "" };
+        let mut mark = String::from(if self.is_client_bound { "†" } else { "" });
+        if self.spread > 0.0 {
+            mark += &format!(" ±{:.0} %", 100.0 * self.spread / self.number);
+        }
         match (self.is_known(), is_rate) {
             (false, _) => "-".to_owned(),
-            (true, true) => whole(self.number) + mark,
+            (true, true) => whole(self.number) + &mark,
             (true, false) => format!("{:.2}{mark}", self.number),
         }
     }
@@ -69,7 +72,7 @@ pub(super) fn summary(sections: &[Section]) -> String {
         let [lowest, highest] =
             [cells.first()?, cells.last()?].map(|(value, row)| format!("{} ({row})", value.ratio_text()));
         let logarithm = cells.iter().map(|(value, _)| value.number.ln()).sum::<f64>() / cells.len() as f64;
-        let mean = Value { number: logarithm.exp(), is_client_bound: false }.ratio_text();
+        let mean = Value { number: logarithm.exp(), spread: 0.0, is_client_bound: false }.ratio_text();
         let [behind, equal, ahead] =
             [Standing::Behind, Standing::AboutEqual, Standing::Ahead].map(|standing| {
                 cells.iter().filter(|(value, _)| value.standing() == Some(standing)).count().to_string()

@@ -34,11 +34,11 @@ fn cells(text: &str) -> Vec<Vec<&str>> {
 #[test]
 fn tables_show_medians_losses_and_the_limits_of_the_client() {
     let expected = "\
-| per second |  ours |   one |  two | over the best |
-| ---------- | ----: | ----: | ---: | ------------: |
-| SET        | 8,000 | 1,000 | 500† |          8.00 |
-| GET        |   100 |    50 | 200† |     **0.50†** |
-| <&>        |     - |     1 |   1† |             - |
+| per second |         ours |          one |         two | over the best |
+| ---------- | -----------: | -----------: | ----------: | ------------: |
+| SET        | 8,000 ±800 % | 1,000 ±800 % | 500† ±800 % |          8.00 |
+| GET        |   100 ±800 % |    50 ±800 % | 200† ±800 % |     **0.50†** |
+| <&>        |            - |     1 ±800 % |   1† ±800 % |             - |
 ";
     assert_eq!(section().text(), format!("### Title\n\nCaption.\n\n{expected}"));
     let summary = table::summary(&[section()]);

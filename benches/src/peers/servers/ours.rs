@@ -9,7 +9,7 @@ use testkit::process::{Cluster, Options, free_ports};
 use super::Server;
 use super::relay::Relay;
 use crate::cell::APPLY_TIME;
-use crate::redis::LEADERS_TIME;
+use crate::cell::LEADERS_TIME;
 
 /// A cluster whose groups have leaders.
 pub(crate) struct Nodes {

@@ -9,8 +9,8 @@ use testkit::process::{Process, Redis, Spec, free_ports};
 
 use super::Server;
 use crate::cell::APPLY_TIME;
+use crate::cell::{LEADERS_TIME, REDIS_ARGS};
 use crate::host::comes_true;
-use crate::redis::{LEADERS_TIME, REDIS_ARGS};
 
 /// Replicas get their first copy at once, and are never dropped for lagging.
 const PRIMARY_ARGS: [&str; 4] =

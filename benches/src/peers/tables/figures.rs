@@ -6,7 +6,7 @@ use std::iter::once;
 use ringraft::cli::load::report::whole;
 
 use crate::peers::report::markdown;
-use crate::summary::median;
+use crate::summary::{median, spread};
 
 /// Rows and columns stand in the order in which they are first named.
 #[derive(Default)]
@@ -54,7 +54,7 @@ fn place_of(name: &str, names: &mut Vec<String>) -> usize {
 /// The median, and the distance of the furthest round from it.
 fn cell(rounds: &[f64]) -> String {
     let middle = median(rounds.iter().copied());
-    match rounds.iter().map(|figure| (figure - middle).abs()).fold(0.0, f64::max) {
+    match spread(rounds.iter().copied()) {
         0.0 => number(middle),
         distance if middle == 0.0 => format!("0 ±{}", number(distance)),
         distance => format!("{} ±{:.0} %", number(middle), 100.0 * distance / middle),

@@ -6,6 +6,8 @@ mod groups;
 mod growth;
 mod jobs;
 mod lab;
+mod map;
+pub mod memory;
 mod shards;
 mod site;
 mod store;
@@ -19,7 +21,7 @@ use testkit::process::build_dir;
 use self::figures::Figures;
 use self::lab::{Lab, Scope};
 use super::report::{machine, pages};
-use super::servers::programs::{BENCHMARK, KVROCKS, Peer, Programs, VALKEY};
+use super::servers::programs::{BENCHMARK, KVROCKS, Peer, Programs, REDIS, VALKEY};
 use crate::disk::Device;
 
 /// The flags of `compare tables`.
@@ -33,7 +35,7 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
-    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`, `expiry` and `jobs`.
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large` and `expiry`.
     #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
     write: Option<PathBuf>,
 }
@@ -66,6 +68,10 @@ enum Table {
     Nodes,
     /// Fifty nodes rest, restart in turn, and lose a zone.
     Fifty,
+    /// The memory of small and large values of each type, beside Redis.
+    Memory,
+    /// The map as a storage backend, beside fjall and redb.
+    Map,
 }
 
 impl Table {
@@ -78,6 +84,7 @@ impl Table {
             Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
             Table::Tenfold | Table::Shards | Table::Groups => &[BENCHMARK],
             Table::Jobs => &[VALKEY],
+            Table::Memory => &[REDIS],
             _ => &[],
         }
     }
@@ -97,6 +104,8 @@ impl Table {
             Table::Growth => growth::three_to_nine(lab),
             Table::Nodes => growth::nine_over_three(lab),
             Table::Fifty => growth::fifty(lab),
+            Table::Memory => memory::measure(lab),
+            Table::Map => map::measure(lab),
         }
     }
 }

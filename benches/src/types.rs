@@ -1,11 +1,18 @@
 //! `compare types`: all tests of `redis-benchmark`, and the memory of each type, beside Redis.
 
-mod memory;
-mod speed;
-
 use std::path::Path;
+use std::time::Duration;
 
-use crate::verdict::{Verdict, judge};
+use anyhow::Context;
+use testkit::process::find_program;
+
+use crate::cell::Times;
+use crate::peers::presets;
+use crate::peers::tables::memory;
+use crate::summary::limit_line;
+use crate::verdict::{self, Verdict};
+
+const MEMORY_RATIO_MAX: f64 = 1.2;
 
 /// What can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -41,13 +48,24 @@ pub struct Settings {
 
 /// Runs the comparison in `dir` and prints it.
 pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<Verdict> {
-    let print = |lines: &Vec<String>| println!("{}\n", lines.join("\n"));
+    let Settings { ref parts, rounds, seconds, random, keys, load_max } = *settings;
     let mut verdict = Verdict::Measured;
-    if settings.parts.contains(&Part::Speed) {
-        verdict = judge(dir, settings.load_max, |device| speed::run(dir, device, settings), print)?;
+    if parts.contains(&Part::Speed) {
+        let times = Times {
+            warm_up: Duration::ZERO,
+            measured: Duration::try_from_secs_f64(seconds).context("--seconds")?,
+        };
+        verdict =
+            presets::types(dir, verdict::Settings { rounds, times, load_max }, random.unwrap_or(1).max(1))?;
     }
-    if settings.parts.contains(&Part::Memory) {
-        print(&memory::run(dir, settings.keys)?);
+    if parts.contains(&Part::Memory) {
+        let redis = find_program("redis-server").context("redis-server is not installed")?;
+        let sizes = memory::sizes(dir, &redis, keys)?;
+        println!("{:<24} ringraft    Redis", format!("{keys} of each, MiB"));
+        sizes.iter().for_each(|(name, [ours, theirs])| println!("{name:<24} {ours:>8.0} {theirs:>8.0}"));
+        for (name, [ours, theirs]) in sizes {
+            println!("{}", limit_line(&format!("memory_{name}_over_redis"), ours / theirs, MEMORY_RATIO_MAX));
+        }
     }
     Ok(verdict)
 }

@@ -71,24 +71,24 @@ impl<N: Sync> Backend for Ours<N> {
 }
 
 /// The files for 100,000 random keys of 200 bytes with values of 8, without a history, and after deleting each.
-pub(super) fn print_sizes(dir: &Path) -> Result<()> {
+pub(super) fn note_sizes(dir: &Path, mut note: impl FnMut(&str, f64)) -> Result<()> {
     let database = Database::open(dir.join("sizes"))?;
     let keys = || (0..100_000).map(|number| [pair(2 * number).1, pair(2 * number + 1).1].concat());
-    let print = |what: &str| {
+    let mut weigh = |what: &str| {
         database.engine().take_snapshots();
         std::thread::sleep(Duration::from_secs(5));
         let metric =
             database.engine().metrics().into_iter().find(|metric| metric.name == "ringraft_files_bytes");
         if let Some(MetricValue::Gauge(bytes)) = metric.map(|metric| metric.value) {
-            println!("{what}: {:.2} MB of files", bytes as f64 / 1e6);
+            note(what, bytes as f64 / 1e6);
         }
     };
     database.set_history(0).wait()?;
     wait(database.load(keys().map(|key| (key, [7; 8]))))?;
-    print("20.8 MB of keys and values");
+    weigh("MB of files for 20.8 MB, without a history");
     Vec::from_iter(keys().map(|key| database.delete(key)))
         .into_iter()
         .try_for_each(|delete| delete.wait())?;
-    print("after their deletion");
+    weigh("the same after their deletion");
     Ok(())
 }

@@ -9,11 +9,13 @@ use anyhow::{Context as _, ensure};
 use ringraft::cli::load::{self, Requests, Workload};
 use testkit::process::Redis;
 
+use super::figures::Figures;
+use super::lab::Lab;
+use crate::peers::servers::programs::REDIS;
 use crate::snapshot::nodes;
-use crate::summary::limit_line;
 use crate::{host, keyspace};
 
-const LIMIT: f64 = 1.2;
+const KEYS: u64 = 1_000_000;
 /// Elements have about twelve bytes, and a small collection has four.
 const FILLS: [(&str, &str); 9] = [
     ("strings", "SET key:__key__ __rand_int__"),
@@ -27,26 +29,38 @@ const FILLS: [(&str, &str); 9] = [
     ("one_sorted_set", "ZADD all __rand_int__ __key__"),
 ];
 
-/// Prints the table and returns the lines of the ratios. Each type gets new processes.
-pub(super) fn run(dir: &Path, keys: u64) -> anyhow::Result<Vec<String>> {
-    println!("{:<24} ringraft    Redis", format!("{keys} of each, MiB"));
-    let mut lines = Vec::new();
+pub(super) fn measure(lab: &Lab<'_>) -> anyhow::Result<Figures> {
+    let (mut figures, redis) =
+        (Figures::default(), lab.programs.path(REDIS).context("Redis is not installed")?);
+    for _ in 0..lab.scope.rounds {
+        for (name, [ours, theirs]) in sizes(lab.dir, redis, lab.scaled(KEYS))? {
+            for (column, figure) in
+                [("ringraft, MiB", ours), ("Redis, MiB", theirs), ("ratio", ours / theirs)]
+            {
+                figures.add(&name.replace('_', " "), column, figure);
+            }
+        }
+    }
+    Ok(figures)
+}
+
+/// The name of each type, with its MiB in a node and in the Redis at `program`.
+pub fn sizes(dir: &Path, program: &Path, keys: u64) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
+    let mut sizes = Vec::new();
     for (name, command) in FILLS {
         let dir = tempfile::tempdir_in(dir)?;
         let cluster = nodes::start(dir.path(), 1, &[])?;
-        let redis = Redis::start().context("redis-server is needed")?;
+        let redis = Redis::start_in(program, dir.path(), &["--save", ""]).map_err(anyhow::Error::msg)?;
         let requests = Requests::Commands(vec![(command.parse().map_err(anyhow::Error::msg)?, 1)]);
         for address in [cluster.address(1), redis.address()] {
             let fill =
                 Workload { targets: vec![address], preload: true, ..nodes::writes(&cluster, keys, 0, 1) };
             load::measure(&fill, &requests, &mut |_| ControlFlow::Continue(()))?;
         }
-        let [ours, theirs] = host::settled_mib([nodes::process(&cluster, 1)?, redis.id()])?;
+        sizes.push((name, host::settled_mib([nodes::process(&cluster, 1)?, redis.id()])?));
         let counts = [keyspace::count(cluster.address(1))?, keyspace::count(redis.address())?];
         let expected = if command.contains("key:") { keys } else { 1 };
         ensure!(counts == [expected; 2], "{counts:?} keys of {name} instead of {expected}");
-        println!("{name:<24} {ours:>8.0} {theirs:>8.0}");
-        lines.push(limit_line(&format!("memory_{name}_over_redis"), ours / theirs, LIMIT));
     }
-    Ok(lines)
+    Ok(sizes)
 }

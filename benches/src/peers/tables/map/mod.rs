@@ -1,4 +1,4 @@
-//! `compare map`: the map beside fjall and redb, with random keys of 16 bytes and values of 100. Every commit is synced.
+//! The map beside fjall and redb, with random keys of 16 bytes and values of 100. Every commit is synced.
 
 mod ours;
 mod theirs;
@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use fastrand::Rng;
 
+use super::figures::Figures;
+use super::lab::Lab;
 use crate::host::cpu_time;
-use crate::summary::median;
 
+const KEYS: u64 = 2_000_000;
 /// The time of a cell that has no end of its own.
 const CELL_TIME: Duration = Duration::from_secs(3);
 /// The puts in flight, or in one batch.
@@ -77,7 +79,7 @@ fn repeat(threads: u64, step: impl Fn(&mut Rng) -> Result<usize> + Sync) -> Resu
     })
 }
 
-fn measure(side: &dyn Backend, keys: u64) -> Result<Vec<Cell>> {
+fn exercise(side: &dyn Backend, keys: u64) -> Result<Vec<Cell>> {
     let put =
         |count| side.put(&mut (0..count).map(|seed| pair(Rng::with_seed(seed).u64(..keys)))).map(|()| count);
     let counted = |bytes: usize, count: usize| {
@@ -96,33 +98,29 @@ fn measure(side: &dyn Backend, keys: u64) -> Result<Vec<Cell>> {
     ])
 }
 
-pub fn run(dir: &Path, rounds: u32, keys: u64) -> Result<()> {
+pub(super) fn measure(lab: &Lab<'_>) -> Result<Figures> {
     let sides: [(&str, Open); 4] = [
         ("one node", ours::one),
         ("fjall", theirs::fjall),
         ("redb", theirs::redb),
         ("three nodes", ours::three),
     ];
-    let mut results = [const { Vec::new() }; 4];
-    for round in 0..rounds {
-        for ((name, open), results) in sides.iter().zip(&mut results) {
-            let cells = measure(&*open(tempfile::tempdir_in(dir)?.path())?, keys)?;
-            eprintln!("round {round}, {name}: {cells:.2?}");
-            results.push(cells);
+    let run =
+        |side: usize| exercise(&*sides[side].1(tempfile::tempdir_in(lab.dir)?.path())?, lab.scaled(KEYS));
+    let mut figures = Figures::default();
+    for round in lab.in_turns::<_, 4>(run)? {
+        for ((side, _), cells) in sides.iter().zip(&round) {
+            for (name, rate, cpu_us) in cells {
+                figures.add(&format!("{name}: a second"), side, *rate);
+                figures.add(&format!("{name}: µs of CPU"), side, *cpu_us);
+            }
+        }
+        for peer in [1, 2] {
+            for ((name, ours, _), (_, theirs, _)) in round[0].iter().zip(&round[peer]) {
+                figures.add(&format!("{name}: a second"), &format!("over {}", sides[peer].0), ours / theirs);
+            }
         }
     }
-    println!(
-        "| thousands a second (µs of CPU for each) | one node | fjall | redb | three nodes | over fjall | over redb |"
-    );
-    println!("|---|---:|---:|---:|---:|---:|---:|");
-    for (at, (name, ..)) in results[0][0].iter().enumerate() {
-        let cells = results.each_ref().map(|side| {
-            (median(side.iter().map(|cells| cells[at].1)), median(side.iter().map(|cells| cells[at].2)))
-        });
-        let ratios = [1, 2]
-            .map(|side| format!("{:.2} ({:.2})", cells[0].0 / cells[side].0, cells[side].1 / cells[0].1));
-        let cells = cells.map(|(rate, cpu)| format!("{:.1} ({cpu:.2})", rate / 1000.0));
-        println!("| {name} | {} | {} |", cells.join(" | "), ratios.join(" | "));
-    }
-    ours::print_sizes(dir)
+    ours::note_sizes(lab.dir, |row, mb| figures.add(row, sides[0].0, mb))?;
+    Ok(figures)
 }
