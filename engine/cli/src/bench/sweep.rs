@@ -6,7 +6,7 @@ use super::side::{Measured, Outcome};
 use crate::arguments::added::Added;
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
-use load::curve::{COLUMNS, Curve, Step};
+use load::curve::{COLUMNS, Curve};
 use load::report::{Percentiles, Report, whole};
 use tool::terminal::exit::Failure;
 
@@ -48,19 +48,8 @@ impl Outcome for Curve {
         self.interrupted
     }
 
-    // Saturated steps are the aim of a sweep, so they are no warning while some rate is kept.
     fn warnings(&self) -> Vec<String> {
-        let of_step = |step: &Step| {
-            let rate = whole(step.offered_per_second);
-            let unpaced = Report { open_loop: None, ..step.findings.report.clone() };
-            let outages =
-                step.first_try.as_deref().into_iter().chain([&step.findings]).filter_map(|run| run.outage());
-            let all = unpaced.warnings().into_iter().chain(outages);
-            Vec::from_iter(all.map(|text| format!("at {rate} per second: {text}")))
-        };
-        let none_kept = self.knee.is_none() && !self.steps.is_empty();
-        let saturated = none_kept.then(|| "SATURATED: no rate was kept".to_owned());
-        saturated.into_iter().chain(self.steps.iter().flat_map(of_step)).collect()
+        Curve::warnings(self)
     }
 
     fn judge(&self) -> Result<(), Failure> {

@@ -420,4 +420,12 @@ fn a_sweep_tells_of_the_measurement_that_it_repeats() {
     assert!(!tells(&curve));
     curve.steps[0].saturated = false;
     assert!(tells(&curve));
+
+    let has_outage = |curve: &curve::Curve| {
+        curve.warnings().iter().any(|text| text.starts_with("at 500 per second: OUTAGE"))
+    };
+    assert!(!has_outage(&curve));
+    let first = curve.steps[0].first_try.as_mut().unwrap();
+    (first.report.requests, first.timeline.last_mut().unwrap().until_us) = (1, 2_000_000);
+    assert!(has_outage(&curve));
 }

@@ -1,7 +1,7 @@
 //! The result of a sweep: latency over the offered rate, and the knee of that curve.
 
 use super::findings::Findings;
-use super::report::{Percentiles, micros, per_second, whole};
+use super::report::{Percentiles, Report, micros, per_second, whole};
 use serde::Serialize;
 use std::time::Duration;
 use tool::terminal::output;
@@ -95,6 +95,21 @@ pub struct Curve {
 }
 
 impl Curve {
+    /// The findings that a reader must not miss. Saturated steps are the aim of a sweep, so they are none while some rate is kept.
+    pub fn warnings(&self) -> Vec<String> {
+        let of_step = |step: &Step| {
+            let rate = whole(step.offered_per_second);
+            let unpaced = Report { open_loop: None, ..step.findings.report.clone() };
+            let outages =
+                step.first_try.as_deref().into_iter().chain([&step.findings]).filter_map(|run| run.outage());
+            let all = unpaced.warnings().into_iter().chain(outages);
+            Vec::from_iter(all.map(|text| format!("at {rate} per second: {text}")))
+        };
+        let none_kept = self.knee.is_none() && !self.steps.is_empty();
+        let saturated = none_kept.then(|| "SATURATED: no rate was kept".to_owned());
+        saturated.into_iter().chain(self.steps.iter().flat_map(of_step)).collect()
+    }
+
     pub(crate) fn new(mut steps: Vec<Step>, interrupted: bool) -> Curve {
         steps.sort_by(|left, right| left.offered_per_second.total_cmp(&right.offered_per_second));
         let point =

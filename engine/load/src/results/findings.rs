@@ -88,7 +88,7 @@ impl Findings {
     }
 
     /// The warning about the longest time without a success, if that is a second or more.
-    pub fn outage(&self) -> Option<String> {
+    pub(super) fn outage(&self) -> Option<String> {
         let (from_us, length_us) = longest_outage(&self.timeline);
         let [from, length] = [from_us, length_us].map(|us| Duration::from_micros(us).as_secs_f64());
         let were_due =
