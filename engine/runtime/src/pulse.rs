@@ -219,7 +219,6 @@ impl<R> Task<R> {
         self.divisor = OFTEN;
     }
 
-
     /// Has the script end in which the task has paused. False: it runs none.
     pub fn kill(&mut self) -> bool {
         if self.order == Order::GoOnWithScript {

@@ -151,6 +151,13 @@ impl Parser {
 #[inline]
 fn short_line(mark: u8, input: &[u8]) -> Option<(u32, &[u8])> {
     let (mut number, mut rest) = (0, input.strip_prefix(&[mark])?);
+    match *rest {
+        [ones @ b'1'..=b'9', b'\r', b'\n', ref behind @ ..] => return Some((u32::from(ones & 15), behind)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ref behind @ ..] => {
+            return Some((u32::from(10 * (tens & 15) + (ones & 15)), behind));
+        }
+        _ => {}
+    }
     while let [digit @ b'0'..=b'9', behind @ ..] = rest {
         (number, rest) = (number * 10 + u32::from(digit - b'0'), behind);
         if !(1..1_000_000).contains(&number) {

@@ -149,17 +149,25 @@ fn end(out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
+#[inline]
 fn header(out: &mut Vec<u8>, kind: u8, len: usize) {
-    if len < 10 {
-        // Most headers: one digit.
-        let digit = b'0' + u8::try_from(len).expect("below ten");
-        out.extend_from_slice(&[kind, digit, b'\r', b'\n']);
-    } else {
-        number(out, kind, i64::try_from(len).expect("no object in memory is longer than i64"));
+    number(out, kind, i64::try_from(len).expect("no object in memory is longer than i64"));
+}
+
+/// A line with a number. The usual ones are written as arrays, whose copying needs no call.
+#[inline]
+fn number(out: &mut Vec<u8>, kind: u8, value: i64) {
+    match u8::try_from(value) {
+        Ok(short @ ..10) => out.extend_from_slice(&[kind, b'0' + short, b'\r', b'\n']),
+        Ok(short @ ..100) => {
+            out.extend_from_slice(&[kind, b'0' + short / 10, b'0' + short % 10, b'\r', b'\n'])
+        }
+        _ => long_number(out, kind, value),
     }
 }
 
-fn number(out: &mut Vec<u8>, kind: u8, value: i64) {
+#[inline(never)]
+fn long_number(out: &mut Vec<u8>, kind: u8, value: i64) {
     out.push(kind);
     out.extend_from_slice(format_integer(value, &mut [0; INTEGER_BYTES_MAX]));
     end(out);

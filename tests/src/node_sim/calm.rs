@@ -72,7 +72,6 @@ impl World {
         self.check_end();
     }
 
-
     /// Whether a queue of a running node, of those whose names `counts` accepts, is not empty.
     fn has_leftovers(&mut self, counts: impl Fn(&str) -> bool) -> bool {
         self.machines.iter_mut().filter_map(|machine| machine.running()).any(|node| {

@@ -13,22 +13,34 @@ pub(crate) const NAMED: u8 = b'^';
 
 /// Appends a whole reply of a group as `proto` has it: in RESP3 the null string and the null array are the null; RESP2 has arrays, strings
 /// and integers for what it has no name for.
+#[inline]
 pub fn to_proto(reply: &[u8], proto: Proto, out: &mut Vec<u8>) {
-    if is_plain(reply, proto) {
+    if is_plain_scalar(reply, proto) {
         return out.extend_from_slice(reply);
     }
     Conversion::new(proto).append(reply, out, usize::MAX);
 }
 
+#[inline]
+fn is_plain_scalar(reply: &[u8], proto: Proto) -> bool {
+    matches!((proto, reply), (_, [] | [b'+' | b'-' | b':', ..]) | (Proto::Resp2, [b'$', ..]))
+}
+
 /// Whether a reply of a group surely is the same in `proto`.
 #[inline]
 pub(crate) fn is_plain(reply: &[u8], proto: Proto) -> bool {
-    let lacks = |[a, b, c]: [u8; 3]| memchr::memchr3(a, b, c, reply).is_none();
-    match (proto, reply.first()) {
-        (_, None | Some(b'+' | b'-' | b':')) | (Proto::Resp2, Some(b'$')) => true,
-        (Proto::Resp2, _) => [*b"%~,", *b"(#_", [b'=', PAIRS, NAMED]].into_iter().all(lacks),
-        (Proto::Resp3, _) => lacks([b'-', PAIRS, NAMED]),
+    is_plain_scalar(reply, proto) || plain_bytes(reply) == reply.len()
+}
+
+/// The bytes of the strings, integers and heads of arrays at the front, which are the same in both protocols.
+fn plain_bytes(reply: &[u8]) -> usize {
+    let mut rest = reply;
+    while let [b'$' | b'*', b'0'..=b'9', ..] | [b':', ..] = rest
+        && let Some((_, behind)) = split(rest)
+    {
+        rest = behind;
     }
+    reply.len() - rest.len()
 }
 
 /// The state of a conversion between two slices. The heads of nested replies follow each other, so one pass is enough.
@@ -51,6 +63,11 @@ impl Conversion {
     /// Converts the start of `rest` until `out` has about `end` bytes, and returns what is left.
     fn append<'r>(&mut self, mut rest: &'r [u8], out: &mut Vec<u8>, end: usize) -> &'r [u8] {
         while !rest.is_empty() && out.len() < end {
+            if self.unchanged == 0 {
+                let before_pair =
+                    if self.pairs > 0 { rest.len().saturating_sub(self.pair_at) } else { rest.len() };
+                self.unchanged = plain_bytes(&rest[..before_pair.min(end - out.len())]);
+            }
             if self.unchanged == 0 {
                 rest = self.convert_next(rest, out);
             }
@@ -158,7 +175,19 @@ fn length(header: &[u8]) -> Option<usize> {
 }
 
 /// Splits off the first element: a line, or a string with its bytes. Of an array only the head.
+#[inline]
 pub(crate) fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
+    let digit = |byte: u8| usize::from(byte & 15);
+    reply.split_at_checked(match *reply {
+        [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ..] => b"$0\r\n\r\n".len() + digit(ones),
+        [b'$', tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            b"$10\r\n\r\n".len() + 10 * digit(tens) + digit(ones)
+        }
+        _ => element_bytes(reply)?,
+    })
+}
+
+fn element_bytes(reply: &[u8]) -> Option<usize> {
     let line_bytes = reply.windows(2).position(|pair| pair == b"\r\n")? + 2;
     let mut bytes = line_bytes;
     if matches!(reply[0], b'$' | b'=') {
@@ -167,7 +196,7 @@ pub(crate) fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
             bytes = line_bytes.checked_add(length)?.checked_add(2)?;
         }
     }
-    reply.split_at_checked(bytes)
+    Some(bytes)
 }
 
 /// Splits off a whole reply, with all that is nested in it.

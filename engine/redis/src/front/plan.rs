@@ -318,7 +318,11 @@ pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
     let keys = ask.row.keys;
     if keys.is_one() && ask.row.blocks.is_none() && ask.args[1].len() <= KEY_BYTES_MAX {
-        return ask.command().map_or(Plan::Done, |command| ask.at_slot(key_slot(ask.args[1]), command));
+        let Some(command) = ask.command() else { return Plan::Done };
+        return match ask.view.sole_group() {
+            Some(group) => Plan::One(Request { group, slot: 0, command }),
+            None => ask.at_slot(key_slot(ask.args[1]), command),
+        };
     }
     let mut places = keys.places(ask.args);
     let Some(first) = places.next() else {
@@ -385,6 +389,7 @@ impl<'a> Ask<'a, '_> {
     }
 
     /// The command for groups, in its shortest form. `None`: it is refused, and the error is written.
+    #[inline]
     pub(crate) fn command(&mut self) -> Option<Command<'a>> {
         if self.session.db == 0
             && let Some(plain) = self.row.plain

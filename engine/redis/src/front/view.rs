@@ -72,6 +72,12 @@ pub trait ClusterView {
     fn ranges(&self) -> Ranges {
         self.slot_map().into()
     }
+    /// The group of all keys, where a plan may leave out their slots.
+    #[doc(hidden)]
+    fn sole_group(&self) -> Option<GroupId> {
+        None
+    }
+
     /// The group that owns a slot now.
     fn group_of(&self, slot: u16) -> GroupId {
         self.ranges().group(slot)

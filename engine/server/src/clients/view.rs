@@ -198,6 +198,10 @@ impl ClusterView for View {
         self.ranges.clone()
     }
 
+    fn sole_group(&self) -> Option<GroupId> {
+        (self.redirect == Redirect::Proxy && !self.ranges.has_several()).then(|| self.ranges.group(0))
+    }
+
     fn group_of(&self, slot: u16) -> GroupId {
         self.ranges.group(slot)
     }

@@ -7,6 +7,7 @@ use node::app::bundle::Bundle;
 use node::app::rounds::{RoundBundle, Shares};
 use node::base::serial::Serial;
 use raft::EntryId;
+use redis::codec::FirstKey;
 use redis::codec::staged_id;
 use redis::cross_group::{Reach, Step, StepAction, look_at_loans};
 use redis::notice::{Notice, Tuning};
@@ -152,9 +153,11 @@ impl App for Kv {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         match ahead {
             Ahead::Caches(requests) => self.prefetch_for(requests),
-Ahead::Write(_, _, write) if runtime::mutant!("locks.cold_prepare_waits") => {
-if let Some(StepAction::Prepare { body, .. }) = Step::decode(write).map(|step| step.action) { self.look_at_changes(body); }
-}
+            Ahead::Write(_, _, write) if runtime::mutant!("locks.cold_prepare_waits") => {
+                if let Some(StepAction::Prepare { body, .. }) = Step::decode(write).map(|step| step.action) {
+                    self.look_at_changes(body);
+                }
+            }
             Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
             Ahead::Read(query) => match Step::decode(query).map(|step| step.action) {
                 Some(StepAction::Lock { needs, .. }) => {
@@ -602,7 +605,12 @@ impl Kv {
         }
         let firsts: SmallVec<[_; PREFETCHED_MAX]> = requests.filter_map(redis::codec::first_key).collect();
         if has_many_keys {
-            self.store.touch(firsts.iter().map(|first| self.spot_of_key(first.db, first.key)).collect());
+            let prefetched = &mut self.last_key.borrow_mut().prefetched;
+            prefetched.clear();
+            let spot_of = |&FirstKey { db, key, .. }| {
+                self.store.spot(&map_key(prefetched.add(key).within(self.databases.space(db)), key))
+            };
+            self.store.touch(firsts.iter().map(spot_of).collect());
         }
         if has_many_parts {
             self.store.touch(self.spots_of_fields(&firsts));

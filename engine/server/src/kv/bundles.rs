@@ -37,7 +37,7 @@ impl Kv {
             call.time_ms = time_ms;
         }
         let (db, key) = sole_key(&command)?;
-        let position = self.last_key.borrow_mut().locate(self.databases.space(db), key).0;
+        let position = self.position_of(db, key);
         (partition_of(position.slot()) == partition).then_some(Piece { command, key, position })
     }
 

@@ -88,7 +88,7 @@ impl Kv {
         Effect { replies, writes, ends, .. }: &mut Effect,
     ) -> Result<(), Serial> {
         let admits = |db, key: &[u8]| {
-            let position = self.last_key.borrow_mut().locate(self.databases.space(db), key).0;
+            let position = self.position_of(db, key);
             (partition_of(position.slot()) == partition || mutant!("round.script_leaves_partition"))
                 && self.has_parts_in(partitions, position, key)
         };

@@ -251,7 +251,7 @@ impl Keyspace for Kv {
     }
 
     fn remove(&mut self, db: u8, key: &[u8]) -> bool {
-        let Some(at) = self.remove_key(db, self.databases.position(db, key), key) else { return false };
+        let Some(at) = self.remove_key(db, self.position_of(db, key), key) else { return false };
         let is_there = self.databases.is_alive(at);
         if is_there {
             self.changed(db, key)
@@ -262,7 +262,7 @@ impl Keyspace for Kv {
     }
 
     fn detach(&mut self, db: u8, key: &[u8]) {
-        self.unlink(db, self.databases.position(db, key), key);
+        self.unlink(db, self.position_of(db, key), key);
         self.changed(db, key);
     }
 
@@ -376,6 +376,11 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
+    /// The position of a key that the running command may have looked up.
+    pub(super) fn position_of(&self, db: u8, key: &[u8]) -> Position {
+        self.last_key.borrow_mut().locate(self.databases.space(db), key).0
+    }
+
     /// Where the store has a key.
     #[inline]
     pub(super) fn spot_of_key(&self, db: u8, key: &[u8]) -> Spot {

@@ -173,7 +173,6 @@ impl Share for KvShare {
             (kv.statistics, kv.notices, kv.discarded.unwrap_or_default());
     }
 
-
     fn outcome(&self) -> (usize, Vec<Serial>) {
         (
             self.output.pieces - self.output.left.len(),

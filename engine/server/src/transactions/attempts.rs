@@ -258,12 +258,12 @@ impl Run<'_> {
                 }
                 // A script's blind writes are locked only now.
                 (Pass::Settled(settled), _) => return self.fetch().await.map(|_| settled),
-(Pass::Killed(at), _) => {
-items[places[at]].note_kill();
-self.refused.insert(places[at], redis::KILLED.to_owned());
-continue;
-}
-(Pass::Refused(at, words), _) => {
+                (Pass::Killed(at), _) => {
+                    items[places[at]].note_kill();
+                    self.refused.insert(places[at], redis::KILLED.to_owned());
+                    continue;
+                }
+                (Pass::Refused(at, words), _) => {
                     self.refused.insert(places[at], words);
                     continue;
                 }

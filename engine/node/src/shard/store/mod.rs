@@ -297,7 +297,9 @@ impl<D: Disk> Store<D> {
 
     /// Fails if a damaged block was met. Its keys read as absent, so nothing may be logged or applied after it.
     pub(super) fn check_damage(&mut self, turn: &Turn) -> Result<(), Fatal> {
-if runtime::mutant!("blocks.damage_is_logged") { return Ok(()); }
+        if runtime::mutant!("blocks.damage_is_logged") {
+            return Ok(());
+        }
         self.blocks.check(turn.shard, self.checkpoints.files())
     }
 

@@ -147,6 +147,8 @@ pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
 
 /// A longer command may have arguments enough to take long.
 const BRIEF_BYTES_MAX: usize = 1024;
+/// The most calls of a batch that is brief.
+const BRIEF_CALLS_MAX: u8 = 3;
 
 /// Whether a command or query may take long. False for the operations on one string or a few elements, and for those
 /// that only count.
@@ -158,15 +160,32 @@ pub fn may_take_long(request: &[u8]) -> bool {
         | [op::DEL | op::EXISTS, 1, ..]
         | [op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, args, ..] => {
-            let spec =
-                Registry::spec(u16::from_le_bytes([low, high])).filter(|_| request.len() <= BRIEF_BYTES_MAX);
-            !spec.is_some_and(|spec| match (spec.cost, args) {
-                (Cost::Light | Cost::Gives, _) | (Cost::Pops, 1) | (Cost::Edits, 2) => spec.has(Flag::Fast),
-                (cost, _) => matches!(cost, Cost::ExtendsBytes),
-            })
+            request.len() > BRIEF_BYTES_MAX || !is_brief(u16::from_le_bytes([low, high]), args.into())
+        }
+        [op::BATCH, _, _, _, _, _, _, _, _, count @ ..=BRIEF_CALLS_MAX, ref calls @ ..] => {
+            request.len() > BRIEF_BYTES_MAX || !are_brief(count, calls)
         }
         _ => true,
     }
+}
+
+/// Whether a short call of this number, with so many arguments, ends soon.
+#[inline]
+fn is_brief(number: u16, args: usize) -> bool {
+    Registry::spec(number).is_some_and(|spec| match (spec.cost, args) {
+        (Cost::Gives | Cost::Shifts | Cost::ExtendsBytes, _) | (Cost::ExtendsBits, ..=3) => true,
+        // An XADD that trims has at least six arguments.
+        (Cost::Light, _)
+        | (Cost::Pops, 1)
+        | (Cost::Edits, ..=2)
+        | (Cost::GivesEach | Cost::MayTrim, ..=4) => spec.has(Flag::Fast),
+        _ => false,
+    })
+}
+
+fn are_brief(count: u8, calls: &[u8]) -> bool {
+    let mut calls = Reader::new(calls);
+    (0..count).all(|_| calls.call(true).is_ok_and(|call| is_brief(call.number, call.args.len())))
 }
 
 /// Writes the time into a command that has an empty place for it. Returns whether it has a place.

@@ -1,7 +1,7 @@
 //! Writes the fields of encoded commands.
 
 use super::op;
-use crate::entry::command::{Batch, Call, Command, List};
+use crate::entry::command::{Batch, Call, Command, List, ListIter};
 use crate::entry::stage::{Splice, Stage, StageAction};
 use crate::entry::wait::{Home, Wait, WaiterAction};
 
@@ -45,8 +45,9 @@ pub(super) trait Write {
 
     fn list(&mut self, list: &List<'_>) {
         self.length(list.len());
-        for item in list.iter() {
-            self.strings(&[item]);
+        match list.iter() {
+            ListIter::Slice(items) => self.strings(items.as_slice()),
+            items => items.for_each(|item| self.strings(&[item])),
         }
     }
 
@@ -109,12 +110,17 @@ impl Write for Length {
     fn put(&mut self, bytes: &[u8]) {
         self.0 = self.0.wrapping_add(bytes.len());
     }
+
+    #[inline]
+    fn length(&mut self, value: usize) {
+        self.0 = self.0.wrapping_add(if value < 0x80 { 1 } else { value.ilog2() as usize / 7 + 1 });
+    }
 }
 
 pub(super) struct Rest<'o>(pub(super) &'o mut [u8]);
 
 impl Write for Rest<'_> {
-    #[inline]
+    #[inline(always)] // a single byte then needs no call
     fn put(&mut self, bytes: &[u8]) {
         let (here, rest) = std::mem::take(&mut self.0).split_at_mut(bytes.len());
         here.copy_from_slice(bytes);

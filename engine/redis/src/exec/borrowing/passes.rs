@@ -250,7 +250,7 @@ impl Borrowed {
             let Decided { reply, entry, published } = match ran {
                 Ok(decided) => decided,
                 Err(_) if decider.was_killed() => return Pass::Killed(place),
-Err(words) if missed.is_none() => return Pass::Refused(place, words),
+                Err(words) if missed.is_none() => return Pass::Refused(place, words),
                 Err(_) => break,
             };
             if let Some(batch) = entry {

@@ -234,11 +234,29 @@ mod tests {
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
         assert!(
-            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange"]
+            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex", "lmove", "persist"]
                 .iter()
                 .all(|name| is_brief(name, 100))
         );
-        let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "xadd", "flushall", "pfcount"];
+        let long = ["linsert", "bitcount", "sintercard", "lmpop", "flushall", "pfcount"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
+    }
+
+    #[test]
+    fn only_few_and_brief_calls_make_a_brief_batch() {
+        let is_brief = |lines: &str| {
+            let lines = Vec::from_iter(
+                lines.split(';').map(|line| Vec::from_iter(line.split(' ').map(str::as_bytes))),
+            );
+            let calls = lines.iter().map(|words| {
+                let (number, _) = crate::front::table::find(words[0]).unwrap().work.unwrap();
+                Call::writing(crate::Dialect::Redis8, 0, number, crate::List::slice(&words[1..]))
+            });
+            !crate::entry::codec::may_take_long(&crate::entry::codec::encode_batch(calls))
+        };
+        assert_eq!(["incr a;expire a 1", "xadd s * f v", "hmget h a b c"].map(is_brief), [true; 3]);
+        let long =
+            ["incr a;lrem l 0 x", "incr a;incr a;incr a;incr a", "xadd s maxlen 0 * f v", "hmget h a b c d"];
+        assert_eq!(long.map(is_brief), [false; 4]);
     }
 }

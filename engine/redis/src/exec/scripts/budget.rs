@@ -103,7 +103,10 @@ impl Budget {
 
     /// The same at the end of a script. A kill that came after its last look counts too, since the script may be run again.
     pub(crate) fn stopped_at_end(&self) -> Option<Stopped> {
-        if self.began.get().is_some() && !runtime::mutant!("task.kill_outlives_its_script") && pulse::end_script() {
+        if self.began.get().is_some()
+            && !runtime::mutant!("task.kill_outlives_its_script")
+            && pulse::end_script()
+        {
             self.stopped.set(Some(Stopped::Killed));
         }
         self.stopped.get()

@@ -16,6 +16,10 @@ const CALL_UNITS: u64 = 20;
 /// A byte of a reply takes at most this much of Lua's memory.
 const VALUE_BYTES_PER_BYTE_MAX: usize = 128;
 
+const USUAL_REPLY_BYTES: usize = 256;
+/// Buffers up to this size are kept for the next script.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
 /// The server's side of one script.
 pub(super) struct Calling<'c> {
     lua: &'c Lua,
@@ -33,13 +37,15 @@ impl<'c> Calling<'c> {
         run: &'c Run<'c>,
         host: &'c mut dyn Host,
     ) -> Calling<'c> {
-        Calling {
-            lua,
-            shared,
-            run,
-            host,
-            words: Words::new(run.budget.dialect.get()),
-            reply: Vec::with_capacity(256),
+        let (words, reply) = shared.buffers.take();
+        Calling { lua, shared, run, host, words, reply }
+    }
+}
+
+impl Drop for Calling<'_> {
+    fn drop(&mut self) {
+        if self.words.memory_bytes() + self.reply.capacity() <= KEPT_BYTES_MAX {
+            self.shared.buffers.set((std::mem::take(&mut self.words), std::mem::take(&mut self.reply)));
         }
     }
 }
@@ -52,12 +58,13 @@ impl Callee for Calling<'_> {
     fn call(&mut self, only_checks: bool, given: &mut dyn Iterator<Item = Word<'_>>) -> Option<Scalar<'_>> {
         let Calling { lua, shared, run: Run { budget, .. }, host, words, reply } = self;
         budget.spend(CALL_UNITS).ok()?;
-        let words = words.read(given);
+        let words = words.read(budget.dialect.get(), given);
         if only_checks {
             let answer = words.and_then(|words| permits(&words, *host, budget.dialect.get()));
             return answer.map_err(|problem| shared.reply.set(problem.into())).ok().map(Scalar::Boolean);
         }
         reply.clear();
+        reply.reserve(USUAL_REPLY_BYTES);
         match &words {
             Ok(words) => budget.include(|| host.call(words, reply)),
             Err(problem) => *reply = values::error(&format!("ERR {problem}")),

@@ -171,7 +171,7 @@ impl Machine {
         });
         shared.reply.take();
         let reply = match self.outcome(answer) {
-            Ok(value) => values::write(&self.lua, &value, self.shared.speaks_resp3.get()),
+            Ok(value) => values::write(&self.lua, &self.budget, &value, self.shared.speaks_resp3.get()),
             Err(raised) => {
                 let (chunk, name) = (self.role.chunk(), String::from_utf8_lossy(name));
                 let (words, line) = values::raised(&raised, chunk);

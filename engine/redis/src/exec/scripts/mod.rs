@@ -310,6 +310,8 @@ fn first_line(error: &mlua::Error) -> String {
 /// What is shared with the functions that scripts call.
 #[derive(Default)]
 struct Shared {
+    /// The memory for the words and the reply of a call, between two scripts.
+    buffers: Cell<(words::Words, Vec<u8>)>,
     /// What `redis.setresp` chose.
     speaks_resp3: Cell<bool>,
     /// The reply that the bridge has left to its fallback.

@@ -123,13 +123,13 @@ fn read_one<'r>(lua: &Lua, budget: &Budget, reply: &'r [u8]) -> mlua::Result<Opt
 }
 
 /// Writes what a script returns as a reply of a group.
-pub(super) fn write(lua: &Lua, value: &Value, is_resp3: bool) -> Vec<u8> {
-    let (mut out, limits) = (Vec::new(), budget_of(lua).limits.get());
-    match write_all(lua, value, is_resp3, &mut out) {
+pub(super) fn write(lua: &Lua, budget: &Budget, value: &Value, is_resp3: bool) -> Vec<u8> {
+    let (mut out, limits) = (Vec::new(), budget.limits.get());
+    match write_all(lua, budget, value, is_resp3, &mut out) {
         _ if out.len() > limits.reply_bytes => error(&limits.too_long()),
         Ok(()) => out,
         Err(_) => {
-            budget_of(lua).stop_for_memory();
+            budget.stop_for_memory();
             error("ERR the script returns something that Lua has no memory for")
         }
     }
@@ -139,8 +139,13 @@ pub(super) fn write(lua: &Lua, value: &Value, is_resp3: bool) -> Vec<u8> {
 type Open = (Table, std::ops::RangeInclusive<usize>);
 
 /// Keeps the open tables in a list, so that deep ones take none of the thread's stack.
-fn write_all(lua: &Lua, value: &Value, is_resp3: bool, out: &mut Vec<u8>) -> mlua::Result<()> {
-    let budget = budget_of(lua);
+fn write_all(
+    lua: &Lua,
+    budget: &Budget,
+    value: &Value,
+    is_resp3: bool,
+    out: &mut Vec<u8>,
+) -> mlua::Result<()> {
     let mut open = Vec::from_iter(write_one(lua, value, is_resp3, out)?);
     while out.len() <= budget.limits.get().reply_bytes
         && let Some((table, indexes)) = open.last_mut()

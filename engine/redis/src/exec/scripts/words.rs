@@ -9,22 +9,23 @@ use crate::base::dialect::Dialect;
 
 const TOO_LONG: &str = "a command of a script has at most 32 MiB";
 
-/// The words of one command after the other. All calls of a script use the same memory.
+/// The words of one command after the other. All calls use the same memory.
+#[derive(Default)]
 pub(super) struct Words {
-    dialect: Dialect,
-    bytes: SmallVec<[u8; 256]>,
-    ends: SmallVec<[usize; 16]>,
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
 }
 
 impl Words {
-    pub(super) fn new(dialect: Dialect) -> Words {
-        Words { dialect, bytes: SmallVec::new(), ends: SmallVec::new() }
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + size_of::<usize>() * self.ends.capacity()
     }
 
     /// Takes the words of a call.
     #[inline]
     pub(super) fn read(
         &mut self,
+        dialect: Dialect,
         given: &mut dyn Iterator<Item = Word<'_>>,
     ) -> Result<SmallVec<[&[u8]; 16]>, &'static str> {
         self.bytes.clear();
@@ -34,7 +35,7 @@ impl Words {
                 Word::Text(text) => self.add(text)?,
                 Word::Number(number) => match whole(number) {
                     Some(whole) => self.add(format_integer(whole, &mut [0; INTEGER_BYTES_MAX]))?,
-                    None => self.add(&exact(number, self.dialect))?,
+                    None => self.add(&exact(number, dialect))?,
                 },
                 Word::Other => return Err("Lua redis lib command arguments must be strings or integers"),
             }
@@ -46,6 +47,7 @@ impl Words {
         Ok(self.ends.iter().map(|end| &self.bytes[std::mem::replace(&mut start, *end)..*end]).collect())
     }
 
+    #[inline]
     fn add(&mut self, word: &[u8]) -> Result<(), &'static str> {
         if self.bytes.len() + word.len() > raft::COMMAND_BYTES_MAX {
             return Err(TOO_LONG);

@@ -486,6 +486,7 @@ impl Connection {
     }
 
     /// Reserves the reply to a request of `bytes` bytes and returns its number.
+    #[inline]
     pub(crate) fn reserve_reply(&mut self, bytes: usize) -> u64 {
         self.replies.reserve_large(if bytes >= LARGE_REQUEST_BYTES { bytes } else { 0 })
     }

@@ -205,6 +205,7 @@ impl Connections {
     }
 
     /// Moves the queued steps into this turn's requests.
+    #[inline(always)] // it follows every command, and mostly finds none
     pub(crate) fn queue_steps(&mut self, requests: &mut Requests<'_>) {
         if !self.steps.is_empty() {
             self.steps.drain(..).for_each(|step| requests.push((step.head, RequestBody::Owned(step.bytes))));

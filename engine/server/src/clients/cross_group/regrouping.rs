@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_killed_script_stays_with_transactions_when_its_keys_move_into_one_group() {
-        let (ranges, to) = (Ranges::from(redis::SlotMap::new(1)), Ticket::new(SocketId::NONE, 0, Purpose::Part(0)));
+        let (ranges, to) =
+            (Ranges::from(redis::SlotMap::new(1)), Ticket::new(SocketId::NONE, 0, Purpose::Part(0)));
         let new = || Item::new(to, (ACROSS, Kind::Decide), raft::Time(0), Vec::new());
         let mut killed = new();
         killed.note_kill();

@@ -111,7 +111,9 @@ impl Clients {
         };
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
         let (socket, changes) = (client.socket, client.session.take_subscription_changes());
-        self.change_subscriptions(socket, changes);
+        if !changes.is_empty() {
+            self.change_subscriptions(socket, changes);
+        }
         if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
             return;
         }

@@ -216,7 +216,12 @@ impl ColdLanes {
         let to = request.head.reply_to;
         let (since, loads) = self.wait_of(to).map_or((now, 0), |wait| (wait.since, wait.loads));
         let [waited, allowed] = [now, timeout].map(|time| time.0.saturating_sub(since.0));
-        let wait = Wait { since, timeout, loads, is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR };
+        let wait = Wait {
+            since,
+            timeout,
+            loads,
+            is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR,
+        };
         let new = ColdLane { requests: VecDeque::new(), bytes: 0, blocks: Blocks::Requested, wait };
         let lane = self.lanes.entry(lane_of(to)).or_insert(new);
         lane.bytes += request.bytes.len();
@@ -274,8 +279,7 @@ impl ColdLanes {
 
     /// Drops the requests of a node that will send them again.
     pub(super) fn drop_node(&mut self, node: raft::NodeId) {
-        self.lanes
-            .retain(|name, _| name.node != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
+        self.lanes.retain(|name, _| name.node != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
     }
 
     /// Gives `refuse` the requests whose deadline has passed.
@@ -319,7 +323,8 @@ mod tests {
     #[test]
     fn a_step_that_starves_leaves_the_other_steps_of_its_node_aside() {
         let [starving, other] = [1, 2].map(|number| {
-            let to = Ticket::new(runtime::SocketId::NONE, number, Purpose::Step { round: 0, group: GroupId(1) });
+            let to =
+                Ticket::new(runtime::SocketId::NONE, number, Purpose::Step { round: 0, group: GroupId(1) });
             RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Client(to), Time(8000))
         });
         let (mut lanes, mut queue) = (ColdLanes::default(), Vec::new());
@@ -330,7 +335,8 @@ mod tests {
             lanes.note_taken(queue.len());
             lanes.await_load(load.into());
             assert!(lanes.end_load(load.into()));
-            queue = Vec::from_iter(lanes.take_loaded().into_iter().map(|request| (request.head, request.bytes)));
+            queue =
+                Vec::from_iter(lanes.take_loaded().into_iter().map(|request| (request.head, request.bytes)));
         }
         assert_eq!(lanes.choose_probes(&offers(&queue), true, |_| true), [1]);
         lanes.expire(Time(8000), |_| {});

@@ -160,8 +160,12 @@ impl Replica {
                     let id = EntryId { term, index: next };
                     let (command_bytes, own) = (body.encoded_bytes(), metadata.of(written));
                     if space.is_empty() {
-                        let (count, bytes) =
-                            next_record_size(&requests[at..], (&metadata, written), record_bytes_max(log));
+                        let (count, bytes) = match u32::try_from(count) {
+                            Ok(count) if bytes <= record_bytes_max(log) => (count, bytes),
+                            _ => {
+                                next_record_size(&requests[at..], (&metadata, written), record_bytes_max(log))
+                            }
+                        };
                         space = log.entries_space(self.group, self.incarnation, id, count, bytes);
                     }
                     let (place, rest) =

@@ -187,7 +187,9 @@ impl ReplyQueue {
         }
         self.pending.pop_front();
         self.first += 1;
-        self.release(out);
+        if matches!(self.pending.front(), Some(Pending::Ready(_) | Pending::Local(_))) {
+            self.release(out);
+        }
     }
 
     fn find(&mut self, number: u64) -> Option<&mut Pending> {
