@@ -35,7 +35,7 @@ pub struct Settings {
     /// Measured seconds of each cell.
     #[arg(long, default_value_t = 0.7)]
     seconds: f64,
-    /// The -r of redis-benchmark: this many keys, fields and members instead of one.
+    /// The -r of redis-benchmark: this many keys, fields and members instead of one. Pops and ranges always find 100,000 elements.
     #[arg(long)]
     random: Option<u64>,
     /// Small values of each type whose memory is measured, and elements of a large one.

@@ -158,7 +158,7 @@ impl Work {
 
     /// Has the `redis-benchmark` at `program` send about `requests`, in whole pipelines of all connections.
     pub(super) fn send(&self, program: &Path, address: SocketAddr, requests: u64) -> anyhow::Result<Run> {
-        let most = if matches!(self.command.data, Data::Pool { .. }) { POPS_MAX } else { u64::MAX };
+        let most = if self.command.line.contains("POP") { POPS_MAX } else { u64::MAX };
         let requests = requests.min(most).next_multiple_of(self.connections * self.pipeline);
         let mut command = load::benchmark_with(program, address);
         for (flag, value) in

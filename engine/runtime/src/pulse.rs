@@ -127,7 +127,7 @@ pub fn take_kill() -> bool {
     matches!(order, Order::Kill | Order::Finish)
 }
 
-/// Has the next script of the running task end, like [`Task::kill`].
+/// Has the next script of the running task end at once.
 pub fn kill_next() {
     ORDER.set(Order::Kill);
 }

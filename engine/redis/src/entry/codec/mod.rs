@@ -175,17 +175,20 @@ fn is_brief(number: u16, args: usize) -> bool {
     Registry::spec(number).is_some_and(|spec| match (spec.cost, args) {
         (Cost::Gives | Cost::Shifts | Cost::ExtendsBytes, _) | (Cost::ExtendsBits, ..=3) => true,
         // An XADD that trims has at least six arguments.
-        (Cost::Light, _)
-        | (Cost::Pops, 1)
-        | (Cost::Edits, ..=2)
-        | (Cost::GivesEach | Cost::MayTrim, ..=4) => spec.has(Flag::Fast),
+        (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => spec.has(Flag::Fast),
         _ => false,
     })
 }
 
+/// The same for the calls of a batch. None may answer an element, since those can be large.
 fn are_brief(count: u8, calls: &[u8]) -> bool {
     let mut calls = Reader::new(calls);
-    (0..count).all(|_| calls.call(true).is_ok_and(|call| is_brief(call.number, call.args.len())))
+    let gives = |number| {
+        Registry::spec(number).is_none_or(|spec| matches!(spec.cost, Cost::Gives | Cost::Shifts | Cost::Pops))
+    };
+    (0..count).all(|_| {
+        calls.call(true).is_ok_and(|call| is_brief(call.number, call.args.len()) && !gives(call.number))
+    })
 }
 
 /// Writes the time into a command that has an empty place for it. Returns whether it has a place.

@@ -234,11 +234,11 @@ mod tests {
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
         assert!(
-            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex", "lmove", "persist"]
+            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex", "lmove"]
                 .iter()
                 .all(|name| is_brief(name, 100))
         );
-        let long = ["linsert", "bitcount", "sintercard", "lmpop", "flushall", "pfcount"];
+        let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "digest", "flushall", "pfcount"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
 
@@ -254,9 +254,14 @@ mod tests {
             });
             !crate::entry::codec::may_take_long(&crate::entry::codec::encode_batch(calls))
         };
-        assert_eq!(["incr a;expire a 1", "xadd s * f v", "hmget h a b c"].map(is_brief), [true; 3]);
-        let long =
-            ["incr a;lrem l 0 x", "incr a;incr a;incr a;incr a", "xadd s maxlen 0 * f v", "hmget h a b c d"];
-        assert_eq!(long.map(is_brief), [false; 4]);
+        assert_eq!(["incr a;expire a 1", "xadd s * f v", "setbit b 7 1"].map(is_brief), [true; 3]);
+        let long = [
+            "incr a;lrem l 0 x",
+            "incr a;incr a;incr a;incr a",
+            "xadd s maxlen 0 * f v",
+            "xtrim s maxlen = 0",
+            "hget h a",
+        ];
+        assert_eq!(long.map(is_brief), [false; 5]);
     }
 }
