@@ -41,3 +41,6 @@ pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wron
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 /// Redis's words for options that make no sense.
 pub const SYNTAX: &str = "ERR syntax error";
+
+/// The answer to a kill that finds no script.
+pub(crate) const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";

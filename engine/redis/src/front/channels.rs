@@ -237,7 +237,7 @@ impl SubscriberCounts {
     pub(crate) fn killed(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
         match SubscriberCounts::decode(bytes)?.0.iter().any(|(_, count)| *count > 0) {
             true => reply::ok(out),
-            false => reply::error(out, format_args!("NOTBUSY No scripts in execution right now.")),
+            false => reply::error(out, format_args!("{}", crate::base::errors::NOT_BUSY)),
         }
         Some(())
     }

@@ -34,6 +34,7 @@ impl Decision<'_, '_> {
         match (&args[1].to_ascii_lowercase()[..], &args[2..]) {
             (b"list", options) => list(&libraries, options, out)?,
             (b"stats", []) => stats(&libraries, out),
+            (b"kill", []) => return Err(crate::base::errors::NOT_BUSY.to_owned()),
             (b"dump", []) => {
                 reply::bulk(out, &Payload::of_libraries(libraries.all().map(|library| &library.code[..])))
             }

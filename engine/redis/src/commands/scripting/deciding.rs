@@ -5,6 +5,8 @@ use std::rc::Rc;
 use net::resp::reply;
 
 use super::{DROP, NO_SCRIPT, Script, keys_and_args};
+use crate::base::args::is;
+use crate::base::errors::NOT_BUSY;
 use crate::base::limits::refusal_in;
 use crate::base::sha::{Sha, name_of, sha_of};
 use crate::data::keyspace::Keyspace;
@@ -18,6 +20,10 @@ const REUSED_BYTES_MIN: usize = 512;
 impl Decision<'_, '_> {
     /// SCRIPT.
     pub(super) fn script(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> Result<(), String> {
+        // Only a MULTI brings a kill here, and no script runs beside that.
+        if matches!(args, [name] if is(name, "kill")) {
+            return Err(NOT_BUSY.to_owned());
+        }
         let (script, is_stored) = Script::parse_sent(args).ok_or("ERR syntax error")?;
         self.leader.scripts.follow(self.keys.scripts());
         match script {

@@ -79,6 +79,7 @@ impl Decider {
             self.budget.renew(BUNDLE_TIME_MS);
             let _told_by_the_worker = self.scripts.keep(&text, &self.budget);
         }
+        runtime::pulse::end_script();
     }
 }
 

@@ -133,6 +133,7 @@ impl Budget {
 
     /// Begins to compile or run a script.
     pub(super) fn enter(&self) -> Result<(), Stopped> {
+        pulse::begin_script();
         self.looked_at.set(pulse::now());
         self.began.set(self.began.get().or(Some(self.looked_at.get())));
         self.judge()

@@ -90,7 +90,7 @@ fn every_long_script_pauses_and_takes_a_kill() {
         let mut task = task(&pulse, &text, 0);
         let mut turns = std::iter::repeat_with(|| pulse.begin_turn());
         assert_eq!(turns.by_ref().take(5).find_map(|()| task.resume()), None, "{text:.200}");
-        task.kill();
+        assert!(task.kill(), "{text:.200}");
         assert_eq!(turns.find_map(|()| task.resume()), Some(Ok(Stopped::Killed)), "{text:.200}");
     }
 }

@@ -143,7 +143,6 @@ impl Machine {
             .compile(code)
             .map_err(|error| format!("ERR Error compiling function: {}", first_line(&error)))?;
         self.shared.registered.replace(Some(registration::Loading::default()));
-        runtime::pulse::begin_script();
         let load = || self.load.call(&code);
         let answer = if is_new { self.budget.while_loading(load) } else { load() };
         let registered = self.shared.registered.take().unwrap_or_default().registered;
@@ -166,7 +165,6 @@ impl Machine {
         shared.speaks_resp3.set(false);
         *shared.random.borrow_mut() = fastrand::Rng::with_seed(run.seed);
         *shared.json.borrow_mut() = Settings::default();
-        runtime::pulse::begin_script();
         let answer = self.bridge.serve(&mut Calling::new(lua, shared, run, host), || {
             budget.enter()?;
             self.run.call((code, self.role == Role::Functions))

@@ -198,6 +198,15 @@ fn a_killed_script_does_not_run_in_the_next_attempt() {
 }
 
 #[test]
+fn a_kill_within_a_multi_finds_no_script() {
+    for groups in [1, 2] {
+        let mut cluster = FakeCluster::spanning(groups);
+        let [.., reply] = ["MULTI", "SCRIPT KILL", "FUNCTION KILL", "EXEC"].map(|line| cluster.line(line));
+        assert_eq!(reply.matches("-NOTBUSY").count(), 2, "{reply}");
+    }
+}
+
+#[test]
 fn a_script_that_fails_at_nil_takes_few_passes() {
     let mut cluster = FakeCluster::spanning(16);
     cluster.eval("for n = 1, 3000 do redis.call('set', n, cjson.encode({price = n})) end");
