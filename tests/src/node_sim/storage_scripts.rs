@@ -9,6 +9,7 @@ use testkit::disk::{Fault, Silent, SimDisk};
 
 use super::profile::Profile;
 use super::script::Script;
+use super::world::Happening;
 use crate::core_sim::trace::Trace;
 
 const KEYS: usize = 60;
@@ -130,11 +131,13 @@ pub fn nothing_is_logged_after_a_damaged_block(mut random: Rng, trace: Trace) {
     let (bytes, path) = largest_sorted_file(&disk);
     let flip = || disk.flip_bit(&path, bytes.len() as u64 / 2, 0);
     flip();
-    script.restart(0);
-    script.pass(1_000_000);
+    // The script must come before the check that follows a start.
+    script.world.plan(1_000, Happening::Start { machine: 0 });
+    script.pass(8_000);
     let count = "local n = 0 while redis.call('GET', 'k'..n) do n = n + 1 end redis.call('SET', 'count', n)";
     script.send_aside(0, &format!("EVAL \"{count}\" 0"));
-    script.wait("the node to end", |script| script.world.machines[0].running().is_none());
+    script.world.run_while(script.now_us() + 1_000_000, |world| world.machines[0].listens());
+    script.claim(!script.world.machines[0].listens(), "the node has not ended");
     flip();
     script.restart(0);
     script.put(0, "awake", "1");
