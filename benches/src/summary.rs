@@ -41,7 +41,7 @@ pub fn limit_line(name: &str, value: f64, max: f64) -> String {
 /// The heads of [`row`]'s columns.
 pub fn head() -> String {
     format!(
-        "{:<11} {:<19} {:>10} {:>8} {:>8} {:>7} {:>9} {:>10} {:>9}  {}",
+        "{:<15} {:<19} {:>10} {:>8} {:>8} {:>7} {:>9} {:>10} {:>9}  {}",
         "cell", "side", "ops/s", "p50 ms", "p99 ms", "client", "CPU us/op", "flushes/op", "bytes/op", "ratio"
     )
 }
@@ -55,7 +55,7 @@ pub fn row(shape: &str, side: &str, cells: &[Cell], ratio: Option<f64>) -> Strin
     };
     let bound = if cells.iter().any(Cell::is_client_bound) { "  client-bound" } else { "" };
     format!(
-        "{shape:<11} {side:<19} {:>10.0} {:>8.3} {:>8.3} {:>6.0}% {:>9.2} {:>10} {:>9}  {}{bound}",
+        "{shape:<15} {side:<19} {:>10.0} {:>8.3} {:>8.3} {:>6.0}% {:>9.2} {:>10} {:>9}  {}{bound}",
         middle(|cell| cell.rate),
         middle(|cell| cell.p50_ms),
         middle(|cell| cell.p99_ms),

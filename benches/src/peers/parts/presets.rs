@@ -55,7 +55,7 @@ fn run(
         let mut results = setup.measure(rows, sides)?;
         results.shapes = rows.iter().map(name).collect();
         println!(
-            "{} All share this machine, and the figures are medians of {rounds} rounds.",
+            "{} All share this machine, and the figures are medians over the rounds.",
             programs.describe()
         );
         results.print();
