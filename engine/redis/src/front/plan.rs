@@ -109,7 +109,7 @@ pub enum Way {
 pub struct Request<'a> {
     /// The group.
     pub group: GroupId,
-    /// The slot of its first key, or the group's first slot: what `-MOVED` would name. It is 0 where the view has a sole group.
+    /// The slot of its first key, or the group's first slot: what `-MOVED` would name. It may be 0 in a cluster of one group.
     pub slot: u16,
     /// What the group shall do.
     pub command: Command<'a>,

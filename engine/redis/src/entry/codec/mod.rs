@@ -169,12 +169,12 @@ pub fn may_take_long(request: &[u8]) -> bool {
     }
 }
 
-/// Whether a short call of this number, with so many arguments, ends soon.
+/// Whether a call needs no task, by its command's number and its count of arguments.
 #[inline]
 fn is_brief(number: u16, args: usize) -> bool {
     Registry::spec(number).is_some_and(|spec| match (spec.cost, args) {
         (Cost::Gives | Cost::Shifts | Cost::ExtendsBytes, _) | (Cost::ExtendsBits, ..=3) => true,
-        // An XADD that trims has at least six arguments.
+        // An XADD of four arguments has one field, and does not trim.
         (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => spec.has(Flag::Fast),
         _ => false,
     })
