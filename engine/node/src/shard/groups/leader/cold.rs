@@ -29,12 +29,27 @@ pub(crate) enum Warmth {
     Cold,
 }
 
-/// The state of the blocks that a lane has missed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Blocks {
-    Requested,
-    InLoad(u64),
-    Loaded,
+/// The cold lanes by the state of the blocks that they have missed. A lane that has ended may still be named.
+#[derive(Default)]
+struct Blocks {
+    requested: Vec<LaneName>,
+    /// By the number of their load.
+    in_load: BTreeMap<u64, Vec<LaneName>>,
+    loaded: Vec<LaneName>,
+}
+
+/// The size of all cold lanes.
+#[derive(Default)]
+struct Size {
+    requests: usize,
+    bytes: usize,
+}
+
+impl Size {
+    fn remove(&mut self, request: &Request) {
+        self.requests -= 1;
+        self.bytes -= request.bytes.len();
+    }
 }
 
 /// How long the first request of a lane has waited aside.
@@ -57,8 +72,6 @@ impl Wait {
 /// A cold request, and the later ones of its lane.
 struct ColdLane {
     requests: VecDeque<Request>,
-    bytes: usize,
-    blocks: Blocks,
     wait: Wait,
 }
 
@@ -66,9 +79,10 @@ struct ColdLane {
 #[derive(Default)]
 pub(crate) struct ColdLanes {
     lanes: BTreeMap<LaneName, ColdLane>,
+    size: Size,
+    blocks: Blocks,
     /// The first request of each lane that is offered again.
     woken: BTreeMap<LaneName, (ReplyTo, Wait)>,
-    has_loaded: bool,
     /// Some request has come from outside this node's own lane. Until then none could pass, so they are probed only after a miss.
     has_other_lanes: bool,
     /// One for each request at the front of the group's queue. They affect speed only.
@@ -109,8 +123,7 @@ impl ColdLanes {
 
     /// Whether further cold requests must stay in the group's queue, which has the same limits.
     pub(crate) fn is_full(&self) -> bool {
-        let sum = |size: fn(&ColdLane) -> usize| self.lanes.values().map(size).sum::<usize>();
-        sum(|lane| lane.requests.len()) >= HELD_REQUESTS_MAX || sum(|lane| lane.bytes) >= HELD_BYTES_MAX
+        self.size.requests >= HELD_REQUESTS_MAX || self.size.bytes >= HELD_BYTES_MAX
     }
 
     /// Whether a request must wait behind a cold one.
@@ -222,9 +235,12 @@ impl ColdLanes {
             loads,
             is_late: loads >= WIDE_LOADS - 1 && waited > allowed / TIME_DIVISOR,
         };
-        let new = ColdLane { requests: VecDeque::new(), bytes: 0, blocks: Blocks::Requested, wait };
-        let lane = self.lanes.entry(lane_of(to)).or_insert(new);
-        lane.bytes += request.bytes.len();
+        let lane = self.lanes.entry(lane_of(to)).or_insert_with_key(|name| {
+            self.blocks.requested.push(*name);
+            ColdLane { requests: VecDeque::new(), wait }
+        });
+        self.size.requests += 1;
+        self.size.bytes += request.bytes.len();
         lane.requests.push_back(request);
     }
 
@@ -237,37 +253,33 @@ impl ColdLanes {
 
     /// Notes the load that brings the blocks which were missed so far.
     pub(crate) fn await_load(&mut self, load: u64) {
-        for lane in self.lanes.values_mut().filter(|lane| lane.blocks == Blocks::Requested) {
-            lane.blocks = Blocks::InLoad(load);
-        }
+        self.blocks.in_load.entry(load).or_default().append(&mut self.blocks.requested);
     }
 
     /// Ends a load, and returns whether a lane can go on.
     pub(crate) fn end_load(&mut self, load: u64) -> bool {
-        for lane in self.lanes.values_mut().filter(|lane| lane.blocks == Blocks::InLoad(load)) {
-            (lane.blocks, self.has_loaded) = (Blocks::Loaded, true);
-        }
-        self.has_loaded
+        let names = self.blocks.in_load.remove(&load).into_iter().flatten();
+        self.blocks.loaded.extend(names.filter(|name| self.lanes.contains_key(name)));
+        self.has_loaded()
     }
 
     #[inline]
     pub(crate) fn has_loaded(&self) -> bool {
-        self.has_loaded
+        !self.blocks.loaded.is_empty()
     }
 
     /// Takes out the lanes whose blocks are loaded, for the front of the queue. A loaded block may lead to another, so they are probed again.
     pub(crate) fn take_loaded(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
-        self.has_loaded = false;
-        self.lanes.retain(|name, lane| {
-            if lane.blocks == Blocks::Loaded {
-                lane.wait.loads = lane.wait.loads.saturating_add(1);
-                self.woken.insert(*name, (lane.requests[0].head.reply_to, lane.wait));
-                requests.extend(lane.requests.drain(..));
-            }
-            !lane.requests.is_empty()
-        });
+        self.blocks.loaded.sort_unstable();
+        for name in self.blocks.loaded.drain(..) {
+            let Some(mut lane) = self.lanes.remove(&name) else { continue };
+            lane.wait.loads = lane.wait.loads.saturating_add(1);
+            self.woken.insert(name, (lane.requests[0].head.reply_to, lane.wait));
+            requests.extend(lane.requests);
+        }
         for request in requests.iter().rev() {
+            self.size.remove(request);
             self.warmths.push_front((request.head.reply_to, Warmth::Unprobed));
         }
         requests
@@ -279,17 +291,23 @@ impl ColdLanes {
 
     /// Drops the requests of a node that will send them again.
     pub(super) fn drop_node(&mut self, node: raft::NodeId) {
-        self.lanes.retain(|name, _| name.node != Some(node) || runtime::mutant!("write.cold_outlives_fence"));
+        self.lanes.retain(|name, lane| {
+            let stays = name.node != Some(node) || runtime::mutant!("write.cold_outlives_fence");
+            if !stays {
+                lane.requests.iter().for_each(|request| self.size.remove(request));
+            }
+            stays
+        });
     }
 
     /// Gives `refuse` the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Time, mut refuse: impl FnMut(&RequestHead)) {
         // A step that times out in the queue leaves its name behind, which no later request has.
         self.woken.retain(|name, (_, wait)| name.step.is_none() || wait.timeout > now);
-        self.lanes.retain(|_, ColdLane { requests, bytes, .. }| {
+        self.lanes.retain(|_, ColdLane { requests, .. }| {
             let overdue = requests.iter().take_while(|request| request.head.deadline <= now).count();
             for request in requests.drain(..overdue) {
-                *bytes -= request.bytes.len();
+                self.size.remove(&request);
                 refuse(&request.head);
             }
             !requests.is_empty()
@@ -358,5 +376,21 @@ mod tests {
         assert_eq!([6, 7].map(|load| lanes.end_load(load)), [false, true]);
         assert!(lanes.take_loaded().iter().map(|request| request.head.deadline.0).eq(2..=4));
         assert!(lanes.is_empty());
+    }
+
+    #[test]
+    fn a_load_wakes_only_its_own_lanes_and_a_dropped_node_frees_its_room() {
+        let mut lanes = ColdLanes::default();
+        for (load, node) in [(1, 2), (2, 3), (3, 4)].map(|(load, node)| (load, raft::NodeId(node))) {
+            let routing = Default::default();
+            let to = ReplyTo::Peer { node, shard: 0, sequence: load, routing, is_speculative: false };
+            let head = RequestHead::new(GroupId(1), Kind::Write, to, Time(load));
+            lanes.add(Time(0), head.deadline, Request { head, bytes: vec![0; 10] });
+            lanes.await_load(load);
+        }
+        lanes.drop_node(raft::NodeId(2));
+        assert_eq!([1, 3].map(|load| lanes.end_load(load)), [false, true]);
+        assert!(lanes.take_loaded().iter().map(|request| request.head.deadline).eq([Time(3)]));
+        assert_eq!((lanes.size.requests, lanes.size.bytes, lanes.has_loaded()), (1, 10, false));
     }
 }
