@@ -1116,6 +1116,11 @@ fn a_slow_disk_aborts_no_transaction() {
 }
 
 #[test]
+fn a_blind_transaction_waits_for_no_disk() {
+    on_many_seeds(cold_scripts::a_blind_transaction_waits_for_no_disk);
+}
+
+#[test]
 fn a_kill_between_two_scripts_ends_neither() {
     on_many_seeds(spanning_scripts::a_kill_between_two_scripts_ends_neither);
 }

@@ -286,3 +286,17 @@ pub fn a_slow_disk_aborts_no_transaction(mut random: Rng, trace: Trace) {
     script.claim(values == Some(Value::Array(vec![bulk("new"); 2])), "the transaction has left other values");
     script.end();
 }
+
+/// An MSET overwrites cold keys of two groups. Neither it nor a later request waits for the disk.
+pub fn a_blind_transaction_waits_for_no_disk(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
+    ["a", "b"].into_iter().for_each(|key| script.put(0, key, "1"));
+    (0..nodes).for_each(|machine| script.disk(machine).freeze_reads_until(script.now_us() + 900 * MS));
+    for line in ["MSET k0 new k2 new", "INCR a", "INCR b", "MGET k0 k2"] {
+        claim_at_once(&mut script, 0, line);
+    }
+    script.pass(1500 * MS);
+    let values = script.ask_at_once(random.usize(..nodes), "MGET k0 k2");
+    script.claim(values == Some(Value::Array(vec![bulk("new"); 2])), "the transaction has left other values");
+    script.end();
+}

@@ -98,6 +98,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("write.loads_after_commit", "the blocks of a write are loaded only when it holds up its group"),
     ("clock.first_time_is_late", "after a start, commands that need the time wait for half a second"),
     ("locks.cold_prepare_waits", "a Prepare waits for its blocks outside of the log"),
+    (
+        "commit.reads_what_it_replaces",
+        "a blind write over several groups holds them up for the blocks of its keys",
+    ),
     ("locks.cold_step_holds_all", "a step of a transaction that misses a block holds up its group"),
     ("task.kill_outlives_its_script", "a kill that comes after a script ends the next one"),
     ("decide.foreign_outlives_kill", "a killed script runs again because it has met a key of another group"),
@@ -414,6 +418,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("write.loads_after_commit", cold_scripts::writes_load_their_blocks_before_they_commit),
     ("clock.first_time_is_late", clock_scripts::the_first_time_comes_with_the_members),
     ("locks.cold_prepare_waits", cold_scripts::a_slow_disk_aborts_no_transaction),
+    ("commit.reads_what_it_replaces", cold_scripts::a_blind_transaction_waits_for_no_disk),
     ("locks.cold_step_holds_all", cold_scripts::a_cold_transaction_holds_up_no_group),
     ("task.kill_outlives_its_script", spanning_scripts::a_kill_between_two_scripts_ends_neither),
     ("decide.foreign_outlives_kill", spanning_scripts::a_kill_outlasts_the_attempts_of_its_script),

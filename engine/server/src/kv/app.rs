@@ -155,7 +155,7 @@ impl App for Kv {
             Ahead::Caches(requests) => self.prefetch_for(requests),
             Ahead::Write(_, _, write) if runtime::mutant!("locks.cold_prepare_waits") => {
                 if let Some(StepAction::Prepare { body, .. }) = Step::decode(write).map(|step| step.action) {
-                    self.look_at_changes(body);
+                    self.look_at_changes(body, Level::FIRST);
                 }
             }
             Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
@@ -538,7 +538,7 @@ impl Kv {
     }
 
     /// Reads a key, and returns whether it may have parts.
-    fn look_at_key(&self, db: u8, key: &[u8]) -> bool {
+    pub(super) fn look_at_key(&self, db: u8, key: &[u8]) -> bool {
         self.stored(self.databases.position(db, key), key)
             .is_some_and(|value| value.kind != redis::Type::String)
     }
@@ -577,19 +577,23 @@ impl Kv {
 
     /// Reads the keys of a write as far as it will, and returns whether they may have parts.
     pub(super) fn look_at_written(&self, command: &Command<'_>, level: Level) -> bool {
-        let settings = &self.tuning.settings;
-        let reads_all =
-            level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements();
         let mut may_have_parts = false;
         command.for_each_written(|db, key, is_read| {
-            if is_read || reads_all {
-                may_have_parts |= self.look_at_key(db, key);
-            } else {
-                runtime::pulse::work(super::keys::STEP_UNITS);
-                self.owned(&map_key(self.databases.position(db, key), key));
-            }
+            may_have_parts |=
+                if is_read { self.look_at_key(db, key) } else { self.look_at_replaced(db, key, level) }
         });
         may_have_parts
+    }
+
+    /// Reads what a blind write needs of its key, and returns whether that may have parts.
+    pub(super) fn look_at_replaced(&self, db: u8, key: &[u8], level: Level) -> bool {
+        let settings = &self.tuning.settings;
+        if level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements() {
+            return self.look_at_key(db, key);
+        }
+        runtime::pulse::work(super::keys::STEP_UNITS);
+        self.owned(&map_key(self.databases.position(db, key), key));
+        false
     }
 
     /// Whether keys are worth prefetching. Where there are many groups, they push each other out of the processor's caches.

@@ -300,16 +300,21 @@ impl Kv {
                 }
             }
             (StepAction::Commit { .. }, Some(record)) if !record.pieces.contains_key(&BODY) => {
-                self.look_at_changes(&record.body)
+                self.look_at_changes(&record.body, level)
             }
             _ => {}
         }
     }
 
-    /// Reads the keys that a transaction's body changes.
-    pub(super) fn look_at_changes(&self, body: &[u8]) {
-        for (db, key) in changes_of(body).1.filter_map(key_of) {
-            self.stored(self.databases.position(db, key), key);
+    /// Reads what the changes of a transaction's body will read. A new value needs no more than a plain SET does.
+    pub(super) fn look_at_changes(&self, body: &[u8], level: Level) {
+        for change in changes_of(body).1 {
+            match change {
+                Change::Put { db, key, .. } if !runtime::mutant!("commit.reads_what_it_replaces") => {
+                    self.look_at_replaced(db, key, level);
+                }
+                _ => _ = key_of(change).map(|(db, key)| self.look_at_key(db, key)),
+            }
         }
     }
 }
