@@ -10,7 +10,7 @@ use crate::exec::strings::write_bytes;
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{ExtendsBits, Light, Stores};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     super::on_key(name, arity, flags, key_flags).family("bitmap", "@bitmap")
@@ -19,6 +19,7 @@ pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_
 pub(super) const ROWS: &[Row] = &[
     row("bitcount", -2, "readonly", "RO access")
         .since("2.6.0", "How many bits are set")
+        .mark(Mark::ReadsLinearly)
         .work(23, Light, bit_count),
     row("bitop", -4, "write denyoom", "OW update; RO access")
         .on(Keys::BEHIND_ONE)
@@ -26,6 +27,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(26, Stores, super::bitop::bit_op),
     row("bitpos", -3, "readonly", "RO access")
         .since("2.8.7", "Where the first set or clear bit is")
+        .mark(Mark::ReadsLinearly)
         .work(27, Light, bit_pos),
     row("getbit", 3, "readonly fast", "RO access").since("2.2.0", "One bit").work(28, Light, get_bit),
     row("setbit", 4, "write denyoom", "RW access update")

@@ -14,6 +14,7 @@ use crate::exec::strings::OVERFLOW;
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Gives, GivesEach, Light, Shows, Unknown};
+use crate::spec::Mark;
 
 pub(super) const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("hash", "@hash")
@@ -38,6 +39,7 @@ pub(super) const ROWS: &[Row] = &[
     row("hgetall", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All fields with their values")
+        .mark(Mark::ReadsLinearly)
         .work(67, Shows, |job| all(job, b'%', write_pair)),
     row("hincrby", 4, GROWS_FAST, "RW access update")
         .since("2.0.0", "Adds an integer to a field")
@@ -50,6 +52,7 @@ pub(super) const ROWS: &[Row] = &[
     row("hkeys", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All fields")
+        .mark(Mark::ReadsLinearly)
         .work(70, Shows, |job| all(job, b'*', write_field)),
     row("hlen", 2, READS_FAST, "RO").since("2.0.0", "How many fields a hash has").work(
         71,
@@ -58,6 +61,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     row("hmget", -3, READS_FAST, "RO access")
         .since("2.0.0", "The values of fields")
+        .mark(Mark::ReadsLinearly)
         .work(72, GivesEach, get_many),
     row("hmset", -4, GROWS_FAST, "RW update")
         .since("2.0.0", "Sets fields")
@@ -92,6 +96,7 @@ pub(super) const ROWS: &[Row] = &[
     row("hvals", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All values")
+        .mark(Mark::ReadsLinearly)
         .work(79, Shows, |job| all(job, b'*', |out, (_, value)| reply::bulk(out, value))),
 ];
 

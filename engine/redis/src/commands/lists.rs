@@ -21,7 +21,7 @@ use crate::exec::waiting::{Want, Wants};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Filters, Gives, Light, Pops, Shifts, Shows, Takes, Trims};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 const ENDS: EndNames = ["LEFT", "RIGHT"];
 const TAKES: &str = "RW access delete";
@@ -94,6 +94,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     row("lpos", -3, READS, "RO access")
         .since("6.0.6", "The indexes of an element")
+        .mark(Mark::ReadsLinearly)
         .work(91, Shows, positions),
     row("lpush", -3, GROWS_FAST, "RW insert").since("1.0.0", "Prepends elements").short().work(
         92,
@@ -103,7 +104,10 @@ pub(super) const ROWS: &[Row] = &[
     row("lpushx", -3, GROWS_FAST, "RW insert")
         .since("2.2.0", "Prepends elements to a list that exists")
         .work(93, Light, |job| push(job, Front, false)),
-    row("lrange", 4, READS, "RO access").since("1.0.0", "A range of elements").work(94, Shows, range),
+    row("lrange", 4, READS, "RO access")
+        .since("1.0.0", "A range of elements")
+        .mark(Mark::ReadsLinearly)
+        .work(94, Shows, range),
     row("lrem", 4, WRITES, "RW delete")
         .since("1.0.0", "Removes elements by value")
         .short()

@@ -17,7 +17,7 @@ use crate::data::types::{Collection, Set};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Pops, Shows, Stores, Unknown};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
     on_key(name, arity, flags, key_flags).family("set", "@set")
@@ -59,11 +59,11 @@ pub(super) const ROWS: &[Row] =
             Light,
             |job| contains(job, false),
         ),
-        row("smembers", 2, READS, "RO access").tips(UNORDERED).since("1.0.0", "All members").work(
-            110,
-            Shows,
-            |job| show(job, difference),
-        ),
+        row("smembers", 2, READS, "RO access")
+            .tips(UNORDERED)
+            .since("1.0.0", "All members")
+            .mark(Mark::ReadsLinearly)
+            .work(110, Shows, |job| show(job, difference)),
         row("smismember", -3, READS_FAST, "RO access")
             .since("6.2.0", "Which of some members a set has")
             .work(111, Light, |job| contains(job, true)),

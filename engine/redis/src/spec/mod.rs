@@ -51,6 +51,8 @@ pub(crate) enum Mark {
     TakesLongStrings,
     /// Only the tools of operators send it.
     ForTools,
+    /// It reads one key, and goes through the value at most once for each argument.
+    ReadsLinearly,
 }
 
 /// What a user needs rights to, besides the command and its keys.

@@ -40,9 +40,6 @@ const CACHED_KEYS: usize = 2048;
 /// A probe ends soon after this much work: about 20 ms. A longer command holds up its group by its own work.
 const PROBE_UNITS_MAX: u64 = 400_000;
 
-/// The limits for a large string that is read outside of a task.
-const BRIEF: Limits = Limits::of_entry(1 << 20);
-
 const _: () = assert!(screen::GROWTH_PER_BYTE <= GROWTH_PER_BYTE);
 
 impl App for Kv {
@@ -223,7 +220,7 @@ impl App for Kv {
     }
 
     fn query(&self, query: &[u8], in_task: bool, reply: &mut Vec<u8>) -> Ran {
-        if !in_task && redis::codec::may_take_long(query) {
+        if !in_task && redis::codec::may_take_long(query) && !self.makes_brief(query) {
             return Ran::NeedsTask;
         }
         let decoded = Command::decode(query);
@@ -233,6 +230,10 @@ impl App for Kv {
         match &decoded {
             // The client's node counts these by their replies.
             Ok(command @ Command::Get { .. }) if !in_task => return self.get_briefly(command, reply),
+            Ok(command @ Command::MGet { .. }) if !in_task => {
+                self.prefetch_keys(command);
+                return self.get_briefly(command, reply);
+            }
             Ok(command @ (Command::Get { .. } | Command::MGet { .. })) => self.read(command, reply),
             Ok(command @ Command::GetRange { .. }) if !in_task => {
                 if self.get_briefly(command, reply) == Ran::NeedsTask {
@@ -392,18 +393,6 @@ impl Kv {
     /// What its scripts may reach.
     pub(super) fn reach(&self) -> Option<&dyn Reach> {
         self.has_neighbours().then_some(self)
-    }
-
-    /// Answers a GET or GETRANGE outside of a task, unless that is refused or takes many parts.
-    #[inline]
-    fn get_briefly(&self, get: &Command<'_>, reply: &mut Vec<u8>) -> Ran {
-        let start = reply.len();
-        self.read_within(BRIEF, get, reply);
-        if reply[start] != b'-' {
-            return Ran::Done;
-        }
-        reply.truncate(start);
-        Ran::NeedsTask
     }
 
     /// When the next key expires, or a stage or the turn of a waiter lapses.

@@ -4,6 +4,7 @@
 //! 32-bit hash and key: see [`Position`].
 
 mod app;
+mod brief;
 mod bundles;
 mod counting;
 mod counts;

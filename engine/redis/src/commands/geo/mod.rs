@@ -15,7 +15,7 @@ use crate::data::types::{Collection, SortedSet};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Shows, Stores, Unknown};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
 use sphere::Point;
 
@@ -31,12 +31,21 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::ONE, "RW update")
         .short()
         .work(212, Light, add),
-    row("geodist", -4, "3.2.0", "The distance between two places").work(213, Light, distance),
-    row("geohash", -2, "3.2.0", "The standard geohashes of places").work(214, Light, |job| {
-        each_place(job, |out, point, _| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
-    }),
-    row("geopos", -2, "3.2.0", "The coordinates of places")
-        .work(215, Light, |job| each_place(job, write_point)),
+    row("geodist", -4, "3.2.0", "The distance between two places")
+        .mark(Mark::ReadsLinearly)
+        .work(213, Light, distance),
+    row("geohash", -2, "3.2.0", "The standard geohashes of places").mark(Mark::ReadsLinearly).work(
+        214,
+        Light,
+        |job| {
+            each_place(job, |out, point, _| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
+        },
+    ),
+    row("geopos", -2, "3.2.0", "The coordinates of places").mark(Mark::ReadsLinearly).work(
+        215,
+        Light,
+        |job| each_place(job, write_point),
+    ),
     row("georadius", -6, "3.2.0", "Finds or stores the places around a point")
         .flags("write denyoom movablekeys")
         .keys(STORE_BEHIND_POINT, MAY_STORE)

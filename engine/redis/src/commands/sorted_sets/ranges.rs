@@ -14,10 +14,10 @@ use crate::data::types::{Collection, SortedSet};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Removes, Shows, Stores};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 const fn shows(name: &'static str, since: &'static str, summary: &'static str) -> Row {
-    row(name, -4, READS, "RO access").since(since, summary)
+    row(name, -4, READS, "RO access").since(since, summary).mark(Mark::ReadsLinearly)
 }
 
 const fn removes(name: &'static str, since: &'static str, summary: &'static str) -> Row {

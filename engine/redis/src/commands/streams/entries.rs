@@ -17,35 +17,35 @@ use crate::data::types::{Collection, Stream, StreamId};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, MayTrim, Shows, Trims};
+use crate::spec::Mark;
 
-pub(in crate::commands) const ROWS: &[Row] =
-    &[
-        row("xadd", -5, GROWS_FAST, "RW update")
-            .tips(RANDOM)
-            .since("5.0.0", "Appends an entry")
-            .short()
-            .work(154, MayTrim, add),
-        row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(
-            156,
-            Light,
-            length::<Stream>,
-        ),
-        row("xrange", -4, READS, "RO access").since("5.0.0", "The entries between two ids").work(
-            157,
-            Shows,
-            |job| range(job, Front),
-        ),
-        row("xrevrange", -4, READS, "RO access")
-            .since("5.0.0", "The entries between two ids, descending")
-            .work(158, Shows, |job| range(job, Back)),
-        row("xsetid", -3, GROWS_FAST, "RW update")
-            .since("5.0.0", "Sets a stream's last id")
-            .work(159, Light, set_id),
-        row("xtrim", -4, WRITES, "RW delete")
-            .tips(RANDOM)
-            .since("5.0.0", "Removes the oldest entries")
-            .work(160, Trims, trim),
-    ];
+pub(in crate::commands) const ROWS: &[Row] = &[
+    row("xadd", -5, GROWS_FAST, "RW update")
+        .tips(RANDOM)
+        .since("5.0.0", "Appends an entry")
+        .short()
+        .work(154, MayTrim, add),
+    row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(
+        156,
+        Light,
+        length::<Stream>,
+    ),
+    row("xrange", -4, READS, "RO access")
+        .since("5.0.0", "The entries between two ids")
+        .mark(Mark::ReadsLinearly)
+        .work(157, Shows, |job| range(job, Front)),
+    row("xrevrange", -4, READS, "RO access")
+        .since("5.0.0", "The entries between two ids, descending")
+        .mark(Mark::ReadsLinearly)
+        .work(158, Shows, |job| range(job, Back)),
+    row("xsetid", -3, GROWS_FAST, "RW update")
+        .since("5.0.0", "Sets a stream's last id")
+        .work(159, Light, set_id),
+    row("xtrim", -4, WRITES, "RW delete")
+        .tips(RANDOM)
+        .since("5.0.0", "Removes the oldest entries")
+        .work(160, Trims, trim),
+];
 
 /// With `~` entries go in batches of at most this length and size, as the nodes of a Redis with its default settings do.
 pub(super) const BATCH_LEN: usize = 100;

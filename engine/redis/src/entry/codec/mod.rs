@@ -21,7 +21,7 @@ use writer::{Length, Rest, Write};
 use crate::base::limits::DATABASES;
 use crate::entry::command::{Batch, Call, Command, Condition};
 use crate::entry::stage::{Splice, Stage, StageAction};
-use crate::spec::{Cost, Flag, Registry, Specs};
+use crate::spec::{Cost, Flag, Mark, Registry, Specs};
 
 /// Bytes are not a command of this version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -167,6 +167,26 @@ pub fn may_take_long(request: &[u8]) -> bool {
         }
         _ => true,
     }
+}
+
+/// The longest request, and the most strings, of a read that the state may make brief.
+const LINEAR_BYTES_MAX: usize = 256;
+const FEW_STRINGS_MAX: u8 = 16;
+
+/// The key of a short read whose work grows only with the size of that key's value.
+#[inline]
+#[doc(hidden)]
+pub fn key_of_linear_read(request: &[u8]) -> Option<FirstKey<'_>> {
+    let [op::ASK, _, _, _, _, _, _, _, _, _db, low, high, ..] = *request else { return None };
+    let is_linear = Registry::spec(u16::from_le_bytes([low, high]))?.is(Mark::ReadsLinearly);
+    (is_linear && request.len() <= LINEAR_BYTES_MAX).then(|| first_key(request))?
+}
+
+/// Whether a request is an MGET of few keys.
+#[inline]
+#[doc(hidden)]
+pub fn reads_few_strings(request: &[u8]) -> bool {
+    matches!(request, [op::M_GET, ..=FEW_STRINGS_MAX, ..]) && request.len() <= BRIEF_BYTES_MAX
 }
 
 /// Whether a call needs no task, by its command's number and its count of arguments.

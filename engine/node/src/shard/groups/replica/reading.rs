@@ -148,7 +148,7 @@ impl Replica {
                 None if answers.are_full() || answers.arena_bytes() >= arena_bytes_max => return None,
                 None => match answers.ask(to, attempts, |out| machine.query(query, false, out)) {
                     Ran::NeedsTask => {
-                        *long = Some(query.into());
+                        *long = Some(Query::from_slice(query));
                         return None;
                     }
                     Ran::NeedsBlocks => {
