@@ -46,7 +46,7 @@ fn answer_range(
     }
     out.reserve(range.len() + BULK_FRAME_BYTES);
     header(out, b'$', range.len());
-    string.read(keys, range, |window| out.extend_from_slice(window));
+    string.append_to(keys, range, out);
     out.extend_from_slice(b"\r\n");
     Ok(())
 }

@@ -107,13 +107,31 @@ impl<'k> StoredString<'k> {
         });
     }
 
+    /// Appends a range to `out`, straight from where it is stored.
+    pub(crate) fn append_to(self, parts: &(impl Parts + ?Sized), range: Range<usize>, out: &mut Vec<u8>) {
+        let first = out.len();
+        for start in range.clone().step_by(WINDOW_BYTES) {
+            let window = start..range.end.min(start + WINDOW_BYTES);
+            pulse::work(window.len() as u64 / 64);
+            match self {
+                StoredString::Small(bytes) => out.extend_from_slice(&bytes[window]),
+                StoredString::Large(large) => {
+                    for (at, run) in large.runs(parts, window.clone()).chain([(window.end, &[][..])]) {
+                        out.resize(first + at - range.start, 0);
+                        out.extend_from_slice(run);
+                    }
+                }
+            }
+        }
+    }
+
     /// All of its bytes. The caller has checked its length.
     pub fn bytes(self, parts: &(impl Parts + ?Sized)) -> Cow<'k, [u8]> {
         if let StoredString::Small(bytes) = self {
             return bytes.into();
         }
         let mut all = Vec::with_capacity(self.length());
-        self.read(parts, 0..self.length(), |window| all.extend_from_slice(window));
+        self.append_to(parts, 0..self.length(), &mut all);
         all.into()
     }
 
@@ -206,10 +224,14 @@ impl LargeString {
                 continue;
             }
             pulse::work(STRING_PART_BYTES as u64 / 256);
-            let mut plain = [0; STRING_PART_BYTES];
-            decode_part(old).for_each(|(at, run)| plain[at..at + run.len()].copy_from_slice(run));
-            plain[from - start..to - start].copy_from_slice(new);
-            encode_part(&plain, &mut encoded);
+            if let Ok(whole) = new.try_into() {
+                encode_part(whole, &mut encoded);
+            } else {
+                let mut plain = [0; STRING_PART_BYTES];
+                decode_part(old).for_each(|(at, run)| plain[at..at + run.len()].copy_from_slice(run));
+                plain[from - start..to - start].copy_from_slice(new);
+                encode_part(&plain, &mut encoded);
+            }
             if old != encoded {
                 let old_len = old.len();
                 self.extent.put_part(keys, number_of(index), old_len, &encoded);
@@ -314,7 +336,10 @@ mod tests {
             let start = random.usize(..model.len());
             let range = start..model.len().min(start + len);
             let ones: u32 = model[range.clone()].iter().map(|byte| byte.count_ones()).sum();
-            assert_eq!(string.count_ones(&keys, range), ones as usize);
+            assert_eq!(string.count_ones(&keys, range.clone()), ones as usize);
+            let mut out = vec![1];
+            string.append_to(&keys, range.clone(), &mut out);
+            assert_eq!(out, [&[1], &model[range]].concat());
         }
         large.write_at(&mut keys, 0, &vec![0; model.len()]);
         assert_eq!((large.extent.bytes, keys.parts(large.extent.id, 0).count()), (0, 0));
