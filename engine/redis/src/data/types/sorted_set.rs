@@ -128,6 +128,9 @@ impl SortedSet {
 
     /// How many members sort before a string. That has a meaning where members ascend with their ranks, as with equal scores.
     pub fn rank_by_member(&self, parts: &dyn Parts, member: &[u8]) -> usize {
+        if let Some(score) = self.only_score(parts) {
+            return self.order.rank(self.extent.reader(parts), &[score, member].concat());
+        }
         let mut ranks = 0..self.len();
         while !ranks.is_empty() {
             let middle = ranks.start.midpoint(ranks.end);
@@ -138,6 +141,13 @@ impl SortedSet {
             ranks = if is_before { middle + 1..ranks.end } else { ranks.start..middle };
         }
         ranks.start
+    }
+
+    /// The bytes of the score that all members of a large set have, if there is one. The order can then be searched by member.
+    fn only_score<'a>(&'a self, parts: &'a dyn Parts) -> Option<&'a [u8]> {
+        let score_at = |rank| Some(split(self.order.get(self.extent.reader(parts), rank)?).0);
+        let first = self.is_indexed().then(|| score_at(0))??;
+        (score_at(self.len().checked_sub(1)?)? == first).then_some(first)
     }
 
     /// How many members have at most this score.
@@ -244,5 +254,20 @@ mod tests {
             assert_eq!(decode(&encode(pair[0], b"m")), (&b"m"[..], pair[0]));
         }
         assert_eq!(encode(-0.0, b""), encode(0.0, b""));
+    }
+
+    #[test]
+    fn members_that_ascend_are_ranked_with_one_score_as_with_many() {
+        let members = Vec::from_iter((0..600).map(|number| format!("{}{number:03}", "m".repeat(30))));
+        for step in [0.0, 1.0] {
+            let mut keys = crate::test_keys::TestKeys::default();
+            let set = SortedSet::build(&mut keys, members.iter().zip((0..).map(|at| step * f64::from(at))));
+            assert_eq!(set.only_score(&keys).is_some(), step == 0.0);
+            for (rank, member) in members.iter().enumerate() {
+                assert_eq!(set.rank_by_member(&keys, member.as_bytes()), rank);
+                assert_eq!(set.rank_by_member(&keys, format!("{member}\0").as_bytes()), rank + 1);
+            }
+            assert_eq!([&b""[..], b"z"].map(|member| set.rank_by_member(&keys, member)), [0, 600]);
+        }
     }
 }
