@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Time};
+use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Raft, ReadId, Time};
 use raftlog::Log;
 use runtime::Disk;
 
@@ -39,6 +39,21 @@ pub(crate) enum Led {
 pub(crate) enum Writes {
     Logged,
     NoOps,
+}
+
+/// The proof of leadership for reads that are led together. All of them have arrived before the first asks for it.
+struct SharedProof {
+    is_leased: bool,
+    id: Option<ReadId>,
+}
+
+impl SharedProof {
+    /// `None`: the replica does not lead.
+    #[inline]
+    fn id(&mut self, raft: &mut Raft, now: Time) -> Option<ReadId> {
+        self.id = self.id.or_else(|| raft.read(now).ok());
+        self.id
+    }
 }
 
 impl Replica {
@@ -138,7 +153,7 @@ impl Replica {
             requests.iter().filter(|(head, _)| head.kind == Kind::Write && writes == Writes::Logged);
         let mut metadata = Metadata::default();
         let (count, bytes) = self.size_entries(commands, &mut metadata);
-        let leased = self.raft.lease_holds(now);
+        let mut proof = SharedProof { is_leased: self.raft.lease_holds(now), id: None };
         let mut next = Index(self.raft.last().0 + 1);
         let mut space: &mut [u8] = &mut [];
         let term = self.raft.term();
@@ -195,7 +210,7 @@ impl Replica {
                 Kind::Control | Kind::Node | Kind::Decide => {}
                 Kind::Read | Kind::Write => {
                     let at = EntryId::new(term, next.previous());
-                    if self.queue_read((now, unix_ms), leased, at, (head, body)).is_none() {
+                    if self.queue_read((now, unix_ms), &mut proof, at, (head, body)).is_none() {
                         return Led::NotLeader;
                     }
                 }
@@ -209,17 +224,17 @@ impl Replica {
     fn queue_read(
         &mut self,
         (now, unix_ms): (Time, Option<u64>),
-        is_leased: bool,
+        proof: &mut SharedProof,
         at: EntryId,
         (head, body): Offer<'_>,
     ) -> Option<()> {
         let Replica { raft, reads, machine, waiters, .. } = self;
         let confirmation = match head.reply_to.witness() {
-            _ if is_leased => Confirmation::Lease(raft.read(now).ok()?),
+            _ if proof.is_leased => Confirmation::Lease(proof.id(raft, now)?),
             Some(node) if raft.is_quorum_with(node) || runtime::mutant!("read.witness_is_quorum") => {
                 Confirmation::Witness
             }
-            _ => Confirmation::Round(raft.read(now).ok()?),
+            _ => Confirmation::Round(proof.id(raft, now)?),
         };
         let committed = raft.committed();
         let may_pass = committed < at.index
