@@ -157,10 +157,12 @@ fn header(out: &mut Vec<u8>, kind: u8, len: usize) {
 /// A line with a number. The usual ones are written as arrays, whose copying needs no call.
 #[inline]
 fn number(out: &mut Vec<u8>, kind: u8, value: i64) {
-    match u8::try_from(value) {
-        Ok(short @ ..10) => out.extend_from_slice(&[kind, b'0' + short, b'\r', b'\n']),
-        Ok(short @ ..100) => {
-            out.extend_from_slice(&[kind, b'0' + short / 10, b'0' + short % 10, b'\r', b'\n'])
+    let digit = |number: u16| b'0' + (number % 10).to_le_bytes()[0];
+    match u16::try_from(value) {
+        Ok(short @ ..10) => out.extend_from_slice(&[kind, digit(short), b'\r', b'\n']),
+        Ok(short @ ..100) => out.extend_from_slice(&[kind, digit(short / 10), digit(short), b'\r', b'\n']),
+        Ok(short @ ..1000) => {
+            out.extend_from_slice(&[kind, digit(short / 100), digit(short / 10), digit(short), b'\r', b'\n'])
         }
         _ => long_number(out, kind, value),
     }

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use net::resp::{INTEGER_BYTES_MAX, format_integer};
 use smallvec::SmallVec;
 
 /// The text of one number.
@@ -19,8 +20,9 @@ pub(crate) fn shortest(number: f64) -> Digits {
         let len = 32 - rest.len();
         Digits::from_buf_and_len(space, len)
     };
-    if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
-        return text(format_args!("{number:.0}"));
+    if number.fract() == 0.0 && number.abs() <= WHOLE_MAX && number.to_bits() != (-0.0_f64).to_bits() {
+        #[expect(clippy::cast_possible_truncation, reason = "it is a whole number")]
+        return Digits::from_slice(format_integer(number as i64, &mut [0; INTEGER_BYTES_MAX]));
     }
     let mut scientific = text(format_args!("{number:e}"));
     let Some(at) = memchr::memchr(b'e', &scientific) else {
@@ -62,7 +64,7 @@ mod tests {
 
     #[test]
     fn numbers_have_the_forms_of_redis() {
-        let forms = "0.1 -2.5 0.000001 1e-7 1.2345678e-4 0.0012345678 1.234512345678e+4 100000000000000000 1e+19 -inf nan";
+        let forms = "0 -0 -7 0.1 -2.5 0.000001 1e-7 1.2345678e-4 0.0012345678 1.234512345678e+4 100000000000000000 1e+19 -inf nan";
         for form in forms.split(' ') {
             assert_eq!(shortest(form.parse().unwrap()).escape_ascii().to_string(), form);
         }
