@@ -177,7 +177,8 @@ pub(crate) fn key_too_long() -> Stop {
     format!("ERR key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)").into()
 }
 
-type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+/// The name and the arguments of a call.
+pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Checks the arguments of a call, and returns the error's words. `args` begins with the name.
 pub(crate) fn check(

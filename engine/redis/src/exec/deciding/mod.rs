@@ -32,7 +32,7 @@ use crate::exec::operation::Operations;
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::scripts::{Budget, Functions, Scripts, Source, Stopped, time_ms};
 use crate::exec::users::User;
-use crate::exec::work::{BATCH_REPLY_BYTES_MAX, execute, execute_call};
+use crate::exec::work::{Args, BATCH_REPLY_BYTES_MAX, execute, execute_call};
 use crate::spec::{Mark, Registry};
 pub(crate) use caller::{Caller, NOT_ALLOWED};
 pub use pieces::{PieceDecider, Traces};
@@ -404,7 +404,9 @@ impl<'a, 'k> Decision<'a, 'k> {
             return reply::error(out, format_args!("ERR unknown command"));
         };
         let Some(decide) = row.decide else { return self.write(call, out) };
-        let args: Vec<&[u8]> = std::iter::once(row.name.as_bytes()).chain(call.args.iter()).collect();
+        let mut args = Args::new();
+        args.push(row.name.as_bytes());
+        call.args.iter().for_each(|arg| args.push(arg));
         if !row.takes(args.len()) {
             return reply::error(out, format_args!("ERR syntax error"));
         }
@@ -476,7 +478,10 @@ impl<'a, 'k> Decision<'a, 'k> {
     /// Stores the scripts that this request has used again, where there is room. Only a request with an entry of its own does, so
     /// that one that reads stays a read.
     fn store_reused(&mut self) {
-        if self.refused.is_some() || STORED.allowed_at(self.leader.tuning.level).is_err() {
+        if self.reused.is_empty()
+            || self.refused.is_some()
+            || STORED.allowed_at(self.leader.tuning.level).is_err()
+        {
             return;
         }
         for (sha, source) in std::mem::take(&mut self.reused) {

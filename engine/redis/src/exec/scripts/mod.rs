@@ -281,12 +281,12 @@ impl Scripts {
         budget: &Rc<Budget>,
     ) -> Result<(&mut Machine, &RegistryKey), String> {
         let machine = Machine::ready(&mut self.machine, Role::Scripts, budget, || self.compiled.clear())?;
-        if let Entry::Vacant(place) = self.compiled.entry(source.sha) {
-            let refused =
-                |error| format!("ERR Error compiling script (new function): {}", first_line(&error));
-            place.insert(machine.compile(source.code()).map_err(refused)?);
-        }
-        Ok((machine, &self.compiled[&source.sha]))
+        let refused = |error| format!("ERR Error compiling script (new function): {}", first_line(&error));
+        let code = match self.compiled.entry(source.sha) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => place.insert(machine.compile(source.code()).map_err(refused)?),
+        };
+        Ok((machine, code))
     }
 
     /// Runs a script and answers as groups do. The answer means nothing if the budget has stopped it.
