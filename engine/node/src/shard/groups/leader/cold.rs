@@ -29,7 +29,7 @@ pub(crate) enum Warmth {
     Cold,
 }
 
-/// The cold lanes by the state of the blocks that they have missed. A lane that has ended may still be named.
+/// The cold lanes by the state of the blocks that they have missed.
 #[derive(Default)]
 struct Blocks {
     requested: Vec<LaneName>,
@@ -253,13 +253,12 @@ impl ColdLanes {
 
     /// Notes the load that brings the blocks which were missed so far.
     pub(crate) fn await_load(&mut self, load: u64) {
-        self.blocks.in_load.entry(load).or_default().append(&mut self.blocks.requested);
+        self.blocks.in_load.entry(load).or_default().extend(std::mem::take(&mut self.blocks.requested));
     }
 
     /// Ends a load, and returns whether a lane can go on.
     pub(crate) fn end_load(&mut self, load: u64) -> bool {
-        let names = self.blocks.in_load.remove(&load).into_iter().flatten();
-        self.blocks.loaded.extend(names.filter(|name| self.lanes.contains_key(name)));
+        self.blocks.loaded.extend(self.blocks.in_load.remove(&load).into_iter().flatten());
         self.has_loaded()
     }
 
@@ -272,8 +271,8 @@ impl ColdLanes {
     pub(crate) fn take_loaded(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
         self.blocks.loaded.sort_unstable();
-        for name in self.blocks.loaded.drain(..) {
-            let Some(mut lane) = self.lanes.remove(&name) else { continue };
+        for name in std::mem::take(&mut self.blocks.loaded) {
+            let mut lane = self.lanes.remove(&name).expect("a lane that has ended is not named");
             lane.wait.loads = lane.wait.loads.saturating_add(1);
             self.woken.insert(name, (lane.requests[0].head.reply_to, lane.wait));
             requests.extend(lane.requests);
@@ -298,6 +297,7 @@ impl ColdLanes {
             }
             stays
         });
+        self.forget_ended();
     }
 
     /// Gives `refuse` the requests whose deadline has passed.
@@ -312,6 +312,15 @@ impl ColdLanes {
             }
             !requests.is_empty()
         });
+        self.forget_ended();
+    }
+
+    /// Drops the names of the lanes that have ended, since a later lane of such a name waits for other blocks.
+    fn forget_ended(&mut self) {
+        let Blocks { requested, in_load, loaded } = &mut self.blocks;
+        for names in in_load.values_mut().chain([requested, loaded]) {
+            names.retain(|name| self.lanes.contains_key(name));
+        }
     }
 }
 
@@ -381,16 +390,16 @@ mod tests {
     #[test]
     fn a_load_wakes_only_its_own_lanes_and_a_dropped_node_frees_its_room() {
         let mut lanes = ColdLanes::default();
-        for (load, node) in [(1, 2), (2, 3), (3, 4)].map(|(load, node)| (load, raft::NodeId(node))) {
+        for (load, node) in [(1, 2), (2, 3), (3, 4), (4, 2)].map(|(load, node)| (load, raft::NodeId(node))) {
+            lanes.drop_node(node);
             let routing = Default::default();
             let to = ReplyTo::Peer { node, shard: 0, sequence: load, routing, is_speculative: false };
             let head = RequestHead::new(GroupId(1), Kind::Write, to, Time(load));
             lanes.add(Time(0), head.deadline, Request { head, bytes: vec![0; 10] });
             lanes.await_load(load);
         }
-        lanes.drop_node(raft::NodeId(2));
         assert_eq!([1, 3].map(|load| lanes.end_load(load)), [false, true]);
         assert!(lanes.take_loaded().iter().map(|request| request.head.deadline).eq([Time(3)]));
-        assert_eq!((lanes.size.requests, lanes.size.bytes, lanes.has_loaded()), (1, 10, false));
+        assert_eq!((lanes.size.requests, lanes.size.bytes, lanes.has_loaded()), (2, 20, false));
     }
 }
