@@ -2,7 +2,7 @@
 
 use node::app::Ran;
 use redis::codec::{self, FirstKey};
-use redis::{Command, Keyspace, Limits};
+use redis::{Command, Keyspace, Limits, Type, Value};
 
 use super::machine::Kv;
 
@@ -12,14 +12,17 @@ const STRINGS: Limits = Limits::of_entry(1 << 20);
 /// The longest value that a [linear read](codec::key_of_linear_read) goes through outside of a task.
 const VALUE_BYTES_MAX: usize = 2 << 10;
 
+/// Whether a value is short, and stands whole under its key. A large string of zeros has no parts, and is long all the same.
+fn is_small(value: Value<'_>) -> bool {
+    value.bytes.len() <= VALUE_BYTES_MAX && value.kind != Type::LargeString && value.extent().id == 0
+}
+
 impl Kv {
     /// Whether a query that [may take long](codec::may_take_long) is short on the present state.
     pub(super) fn makes_brief(&self, query: &[u8]) -> bool {
         match codec::key_of_linear_read(query) {
-            Some(FirstKey { db, key, .. }) => self
-                .peek(db, key)
-                .is_none_or(|value| value.bytes.len() <= VALUE_BYTES_MAX && value.extent().id == 0),
-            // The engine takes a cold read without a task for one of a single key.
+            Some(FirstKey { db, key, .. }) => self.peek(db, key).is_none_or(is_small),
+            // The engine assumes that a cold read without a task has one key, so an MGET that may miss a block needs a task.
             None => codec::reads_few_strings(query) && !self.store.may_miss(),
         }
     }
@@ -52,6 +55,7 @@ mod tests {
         cluster.line(&format!("MSET short x long {long} longer {longer}"));
         cluster.line(&format!("HSET wide field {long}"));
         cluster.line("HSET small field value");
+        cluster.line("SETBIT zeros 8000000 0");
         (0..200).for_each(|field| drop(cluster.line(&format!("HSET large {field} v"))));
         let mut is_brief = |line: &str| {
             let (words, mut out) = (Vec::from_iter(line.split(' ').map(str::as_bytes)), Vec::new());
@@ -78,6 +82,7 @@ mod tests {
             "HGETALL large",
             "HGETALL wide",
             "BITCOUNT long",
+            "BITPOS zeros 1",
             "HSCAN small 0 MATCH *a*",
             "HRANDFIELD small -1",
             "MGET longer longer",

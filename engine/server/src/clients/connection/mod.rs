@@ -49,10 +49,6 @@ const UNREAD_PAUSE_BYTES: usize = 1 << 20;
 /// A connection is read until this much input waits, or as much as its next command needs.
 const INPUT_BYTES: usize = 1 << 20;
 
-/// An answer of such a size reserves as much for the other open requests, up to the end of this range. A buffer that grew with each
-/// would copy all earlier replies again.
-const RESERVING_ANSWER_BYTES: std::ops::Range<usize> = 16 << 10..512 << 10;
-
 /// The same limit for an unauthenticated connection.
 const UNAUTHENTICATED_INPUT_BYTES: usize = 64 << 10;
 
@@ -542,9 +538,6 @@ impl Connection {
     /// Adapts the window to an answer of `bytes` bytes.
     pub(crate) fn on_answer(&mut self, bytes: usize) {
         self.pace.on_answer(bytes);
-        if RESERVING_ANSWER_BYTES.contains(&bytes) && self.out.is_empty() {
-            self.out.reserve((bytes * self.replies.len()).min(RESERVING_ANSWER_BYTES.end));
-        }
     }
 
     /// Makes the next slice of a long reply ready, once all earlier bytes are sent.

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::ops::Range;
 
 use redis::activity::CommandLog;
 use redis::{Carrying, ClusterView, LongReply};
@@ -14,6 +15,10 @@ use node::base::io::Action;
 use node::request::{Form, Outcome, Purpose, Ticket};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
 use redis::to_proto;
+
+/// An answer of such a size reserves as much for the other open requests of its connection, up to the end of this range. A buffer
+/// that grew with each would copy all earlier replies again.
+const RESERVING_BYTES: Range<usize> = 16 << 10..512 << 10;
 
 impl Clients {
     /// Turns the answer to a request into a reply, or into one part of it.
@@ -80,7 +85,13 @@ impl Clients {
         let client = &mut self.connections[index];
         let proto = client.session.proto;
         if bytes.len() < LONG_ANSWER_BYTES {
-            client.fill(reply, |out| to_proto(&bytes, proto, out));
+            let open = client.replies.len();
+            client.fill(reply, |out| {
+                if RESERVING_BYTES.contains(&bytes.len()) && out.is_empty() {
+                    out.reserve((open * bytes.len()).min(RESERVING_BYTES.end));
+                }
+                to_proto(&bytes, proto, out)
+            });
         } else {
             client.fill_long(reply, LongReply::new(bytes.into_owned(), proto));
         }
