@@ -99,6 +99,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("2.6.0", "Sets a key that expires after milliseconds")
         .short()
         .overwrites(|_| true)
+        .mark(Mark::ChangesLittle)
         .work(16, Light, |job| set_ex(job, Unit::Milliseconds)),
     row("set", -3, "write denyoom", "RW access update variable_flags")
         .since("1.0.0", "Sets a key")
@@ -114,6 +115,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("2.0.0", "Sets a key that expires after seconds")
         .short()
         .overwrites(|_| true)
+        .mark(Mark::ChangesLittle)
         .work(18, Light, |job| set_ex(job, Unit::Seconds)),
     row("setnx", 3, "write denyoom fast", "OW insert")
         .since("1.0.0", "Sets a key that does not exist")

@@ -51,8 +51,10 @@ pub(crate) enum Mark {
     TakesLongStrings,
     /// Only the tools of operators send it.
     ForTools,
-    /// It reads one key, and goes through the value at most once for each argument.
+    /// It reads one key, and goes through the value's bytes at most once for each argument.
     ReadsLinearly,
+    /// It changes one string, or one element for each argument, though Redis does not call it fast.
+    ChangesLittle,
 }
 
 /// What a user needs rights to, besides the command and its keys.

@@ -30,6 +30,7 @@ pub(super) const ROWS: &[Row] = &[
         .flags("write denyoom")
         .keys(Keys::ONE, "RW update")
         .short()
+        .mark(Mark::ChangesLittle)
         .work(212, Light, add),
     row("geodist", -4, "3.2.0", "The distance between two places")
         .mark(Mark::ReadsLinearly)

@@ -18,6 +18,7 @@ pub use reader::Reader;
 use smallvec::SmallVec;
 use writer::{Length, Rest, Write};
 
+use crate::base::args::is;
 use crate::base::limits::DATABASES;
 use crate::entry::command::{Batch, Call, Command, Condition};
 use crate::entry::stage::{Splice, Stage, StageAction};
@@ -160,7 +161,8 @@ pub fn may_take_long(request: &[u8]) -> bool {
         | [op::DEL | op::EXISTS, 1, ..]
         | [op::DB_SIZE | op::SLOT_LEN | op::ANSWER, ..] => false,
         [op::CALL | op::ASK, _, _, _, _, _, _, _, _, _db, low, high, args, ..] => {
-            request.len() > BRIEF_BYTES_MAX || !is_brief(u16::from_le_bytes([low, high]), args.into())
+            let call = || Reader::new(&request[9..]).call(true).ok();
+            request.len() > BRIEF_BYTES_MAX || !is_brief(u16::from_le_bytes([low, high]), args.into(), call)
         }
         [op::BATCH, _, _, _, _, _, _, _, _, count @ ..=BRIEF_CALLS_MAX, ref calls @ ..] => {
             request.len() > BRIEF_BYTES_MAX || !are_brief(count, calls)
@@ -169,8 +171,9 @@ pub fn may_take_long(request: &[u8]) -> bool {
     }
 }
 
-/// The longest request, and the most strings, of a read that the state may make brief.
+/// The longest linear read that a small value makes brief.
 const LINEAR_BYTES_MAX: usize = 256;
+/// The most keys of an MGET that short strings make brief.
 const FEW_STRINGS_MAX: u8 = 16;
 
 /// The key of a short read whose work grows only with the size of that key's value.
@@ -189,25 +192,35 @@ pub fn reads_few_strings(request: &[u8]) -> bool {
     matches!(request, [op::M_GET, ..=FEW_STRINGS_MAX, ..]) && request.len() <= BRIEF_BYTES_MAX
 }
 
-/// Whether a call needs no task, by its command's number and its count of arguments.
+/// Whether a call needs no task, by its command's number and its count of arguments. Only a SET is decoded.
 #[inline]
-fn is_brief(number: u16, args: usize) -> bool {
+fn is_brief<'a>(number: u16, args: usize, call: impl FnOnce() -> Option<Call<'a>>) -> bool {
     Registry::spec(number).is_some_and(|spec| match (spec.cost, args) {
         (Cost::Gives | Cost::Shifts | Cost::ExtendsBytes, _) | (Cost::ExtendsBits, ..=3) => true,
         // An XADD of four arguments has one field, and does not trim.
-        (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => spec.has(Flag::Fast),
+        (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => {
+            spec.has(Flag::Fast) || spec.is(Mark::ChangesLittle)
+        }
+        (Cost::MayGiveString, _) => call().is_some_and(|set| !set.args.iter().skip(2).any(reads_old_string)),
         _ => false,
     })
 }
 
-/// The same for the calls of a batch. None may answer an element, since those can be large.
+/// Whether an option of SET answers or compares the old string, which may be large.
+fn reads_old_string(option: &[u8]) -> bool {
+    is(option, "GET") || option.get(..2).is_some_and(|start| is(start, "IF"))
+}
+
+/// Whether the calls of a batch need no task. None may answer an element, since those can be large.
 fn are_brief(count: u8, calls: &[u8]) -> bool {
     let mut calls = Reader::new(calls);
     let gives = |number| {
         Registry::spec(number).is_none_or(|spec| matches!(spec.cost, Cost::Gives | Cost::Shifts | Cost::Pops))
     };
     (0..count).all(|_| {
-        calls.call(true).is_ok_and(|call| is_brief(call.number, call.args.len()) && !gives(call.number))
+        calls.call(true).is_ok_and(|call| {
+            is_brief(call.number, call.args.len(), || Some(call.clone())) && !gives(call.number)
+        })
     })
 }
 

@@ -234,9 +234,12 @@ mod tests {
             !crate::entry::codec::may_take_long(&crate::Command::Call(call).to_vec())
         };
         assert!(
-            ["hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex", "lmove"]
-                .iter()
-                .all(|name| is_brief(name, 100))
+            [
+                "set", "setex", "hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex",
+                "lmove"
+            ]
+            .iter()
+            .all(|name| is_brief(name, 100))
         );
         let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "digest", "flushall", "pfcount"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
@@ -255,7 +258,10 @@ mod tests {
             !crate::entry::codec::may_take_long(&crate::entry::codec::encode_batch(calls))
         };
         assert_eq!(["incr a;expire a 1", "xadd s * f v", "setbit b 7 1"].map(is_brief), [true; 3]);
+        assert_eq!(["set a get ex 1 nx", "setex a 1 v", "geoadd g 1 2 m"].map(is_brief), [true; 3]);
         let long = [
+            "set a v ex 1 get",
+            "set a v ifdeq 0",
             "incr a;lrem l 0 x",
             "incr a;incr a;incr a;incr a",
             "xadd s maxlen 0 * f v",
