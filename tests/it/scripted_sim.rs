@@ -1116,6 +1116,11 @@ fn a_slow_disk_aborts_no_transaction() {
 }
 
 #[test]
+fn cold_values_are_freed_without_a_cache() {
+    on_many_seeds(cold_scripts::cold_values_are_freed_without_a_cache);
+}
+
+#[test]
 fn a_blind_transaction_waits_for_no_disk() {
     on_many_seeds(cold_scripts::a_blind_transaction_waits_for_no_disk);
 }

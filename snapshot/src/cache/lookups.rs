@@ -21,6 +21,11 @@ const ROUNDS_MAX: u32 = 1024;
 /// For the same reason no request has more than this loaded for it.
 const REQUEST_BYTES_MAX: u64 = 256 << 20;
 
+/// A walk that has passed little reads ahead at most a part of what one request may load, or else this much. Otherwise it would evict the
+/// blocks of the walk before it, and work that needs both would never end.
+const AHEAD_PARTS: u64 = 8;
+const AHEAD_BYTES_MIN: u64 = 256 << 10;
+
 pub use ::machine::NotYet;
 
 /// What was loaded so far for the request that a replica serves next.
@@ -120,7 +125,7 @@ impl Lookups {
         (all.saturating_sub(2 * missed), missed)
     }
 
-    /// Runs `look` on resident blocks only. A walk that misses wants at least `ahead_blocks`.
+    /// Runs `look` on resident blocks only. A walk that misses wants at least `ahead_blocks`, as far as the cache allows.
     ///
     /// # Errors
     /// What `look` came to, which means nothing: it missed blocks, and these are wanted now.
@@ -293,8 +298,10 @@ impl Lookups {
         passed_bytes: usize,
         descending: bool,
     ) -> Result<(), NotYet> {
-        let least_bytes = self.0.ahead_blocks.get().unwrap_or(0) * BLOCK_BYTES;
-        let bytes = ROUND_BYTES_MAX.min(passed_bytes.max(least_bytes) as u64) / misses.len() as u64;
+        let mut ahead_bytes_max = AHEAD_BYTES_MIN.max(self.0.request_bytes_max.get() / AHEAD_PARTS);
+        runtime::mutant!("sweep.evicts_its_blocks" => ahead_bytes_max = u64::MAX);
+        let ahead_bytes = ahead_bytes_max.min((self.0.ahead_blocks.get().unwrap_or(0) * BLOCK_BYTES) as u64);
+        let bytes = ROUND_BYTES_MAX.min(ahead_bytes.max(passed_bytes as u64)) / misses.len() as u64;
         let mut result = Ok(());
         for miss in misses {
             result = result.and(self.want(miss, bytes, descending));

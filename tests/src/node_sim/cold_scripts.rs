@@ -31,6 +31,11 @@ fn with_cold_keys_and(random: &mut Rng, trace: Trace, change: fn(&mut Profile)) 
     (script, nodes, value)
 }
 
+/// The blocks that the first machine has loaded since its start.
+fn loaded(script: &mut Script) -> u64 {
+    script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
+}
+
 /// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
 pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
     let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
@@ -77,9 +82,6 @@ pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
         script.save(0);
         script.pass(1000 * MS);
     }
-    let loaded = |script: &mut Script| {
-        script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
-    };
     let (before, mut reads) =
         (loaded(&mut script), Vec::from_iter((0..READS).map(|key| format!("GETRANGE k{key} 0 0"))));
     random.shuffle(&mut reads);
@@ -298,5 +300,29 @@ pub fn a_blind_transaction_waits_for_no_disk(mut random: Rng, trace: Trace) {
     script.pass(1500 * MS);
     let values = script.ask_at_once(random.usize(..nodes), "MGET k0 k2");
     script.claim(values == Some(Value::Array(vec![bulk("new"); 2])), "the transaction has left other values");
+    script.end();
+}
+
+/// Large hashes are deleted while the cache keeps no block beyond its round. Freeing them loads fewer blocks than they have fields.
+pub fn cold_values_are_freed_without_a_cache(mut random: Rng, trace: Trace) {
+    const HASHES: u64 = 4;
+    const FIELDS: u64 = 3000;
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
+    });
+    let mut text = |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric()));
+    for some in 0..HASHES * FIELDS / 500 {
+        let fields = String::from_iter((0..500).map(|field| format!(" {some}.{field} {}", text(100))));
+        write_all(&mut script, &[format!("HSET h{}{fields}", some % HASHES)]);
+    }
+    script.save(0);
+    script.pass(3000 * MS);
+    let before = loaded(&mut script);
+    // The first hash stays, so that its blocks lie between the records of the deleted ones and their parts.
+    write_all(&mut script, &Vec::from_iter((1..HASHES).map(|hash| format!("DEL h{hash}"))));
+    script.pass(20_000 * MS);
+    let blocks = loaded(&mut script) - before;
+    script.claim((1..HASHES * FIELDS).contains(&blocks), &format!("{blocks} blocks were loaded"));
     script.end();
 }

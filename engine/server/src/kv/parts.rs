@@ -233,7 +233,11 @@ impl Kv {
     pub(super) fn sweep_some(&mut self, sweep: Sweep) {
         let waits = sweep.rounds >= super::expiry::ROUNDS_MAX;
         let look = || {
-            let (id, from) = self.parts(DELETED_VALUES, sweep.id).next()?;
+            // The record of a value under way is in memory. A walk to it would need blocks, which may evict those of its parts.
+            let own =
+                self.part(DELETED_VALUES, sweep.id).filter(|_| !runtime::mutant!("sweep.evicts_its_blocks"));
+            let (id, from) =
+                own.map(|from| (sweep.id, from)).or_else(|| self.parts(DELETED_VALUES, sweep.id).next())?;
             let parts = self.parts(id, from.try_into().map_or(0, u64::from_le_bytes));
             Some((
                 id,
