@@ -268,6 +268,6 @@ mod tests {
             "xtrim s maxlen = 0",
             "hget h a",
         ];
-        assert_eq!(long.map(is_brief), [false; 5]);
+        assert_eq!(long.map(is_brief), [false; 7]);
     }
 }
