@@ -1116,8 +1116,8 @@ fn a_slow_disk_aborts_no_transaction() {
 }
 
 #[test]
-fn cold_values_are_freed_without_a_cache() {
-    on_many_seeds(cold_scripts::cold_values_are_freed_without_a_cache);
+fn cold_values_are_freed_in_a_small_cache() {
+    on_many_seeds(cold_scripts::cold_values_are_freed_in_a_small_cache);
 }
 
 #[test]

@@ -303,13 +303,14 @@ pub fn a_blind_transaction_waits_for_no_disk(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// Large hashes are deleted while the cache keeps no block beyond its round. Freeing them loads fewer blocks than they have fields.
-pub fn cold_values_are_freed_without_a_cache(mut random: Rng, trace: Trace) {
-    const HASHES: u64 = 4;
+/// Large hashes are deleted while the cache holds less than half of them. Freeing them loads each block about once.
+pub fn cold_values_are_freed_in_a_small_cache(mut random: Rng, trace: Trace) {
+    const HASHES: u64 = 8;
     const FIELDS: u64 = 3000;
+    const BLOCKS_MAX: u64 = 1000;
     let mut script = Script::begin(random.fork(), trace, 1, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
-        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 1_000_000);
     });
     let mut text = |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric()));
     for some in 0..HASHES * FIELDS / 500 {
@@ -323,6 +324,6 @@ pub fn cold_values_are_freed_without_a_cache(mut random: Rng, trace: Trace) {
     write_all(&mut script, &Vec::from_iter((1..HASHES).map(|hash| format!("DEL h{hash}"))));
     script.pass(20_000 * MS);
     let blocks = loaded(&mut script) - before;
-    script.claim((1..HASHES * FIELDS).contains(&blocks), &format!("{blocks} blocks were loaded"));
+    script.claim((1..BLOCKS_MAX).contains(&blocks), &format!("{blocks} blocks were loaded"));
     script.end();
 }

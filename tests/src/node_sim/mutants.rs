@@ -428,7 +428,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("write.cold_outlives_fence", cold_scripts::cold_requests_are_not_doubled),
     ("decide.cold_outlives_kill", cold_scripts::a_killed_cold_script_does_not_run_again),
     ("write.cold_delays_fence", cold_keys::cold_calls_hold_up_only_their_program),
-    ("sweep.evicts_its_blocks", cold_scripts::cold_values_are_freed_without_a_cache),
+    ("sweep.evicts_its_blocks", cold_scripts::cold_values_are_freed_in_a_small_cache),
     ("write.loads_once", cold_scripts::writes_load_the_parts_of_large_values),
     ("write.cold_holds_its_node", cold_scripts::warm_and_cold_writes_outlast_their_leader),
     ("write.passes_own_cold_write", cold_scripts::writes_load_their_blocks_before_they_commit),
