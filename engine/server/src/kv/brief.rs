@@ -1,4 +1,4 @@
-//! The queries that need no task because of what their keys hold. A task costs a fifth of a short read.
+//! The queries that need no task because of what their keys hold.
 
 use node::app::Ran;
 use redis::codec::{self, FirstKey};
