@@ -57,19 +57,35 @@ pub(crate) fn add_filter(filtering: Filtering, hashes: &[u64], out: &mut Vec<u8>
     }
 }
 
-/// Whether the key with this hash may be in the data block of `filter`; false only if it is not.
-pub(crate) fn may_hold(filter: &[u8], hash: u64) -> bool {
-    let at = place(hash, filter.len() / FILTER_BLOCK_BYTES) * FILTER_BLOCK_BYTES;
-    let Some(block) = filter.get(at..at + FILTER_BLOCK_BYTES) else { return false }; // of no items
-    let words = block.chunks_exact(4).map(|word| u32::from_le_bytes(word.try_into().expect("four bytes")));
-    // All of them, without a branch for each.
-    words.zip(masks(hash)).fold(0, |missing, (word, mask)| missing | (!word & mask)) == 0
+/// The block of a filter that has the bits of one key.
+#[derive(Clone, Copy)]
+pub(crate) struct FilterBlock<'a>(&'a [u8]);
+
+impl<'a> FilterBlock<'a> {
+    /// Finds the block for the key with this hash, and does not read it.
+    pub fn of(filter: &'a [u8], hash: u64) -> FilterBlock<'a> {
+        let at = place(hash, filter.len() / FILTER_BLOCK_BYTES) * FILTER_BLOCK_BYTES;
+        FilterBlock(filter.get(at..at + FILTER_BLOCK_BYTES).unwrap_or_default())
+    }
+
+    /// Whether that key may be in the filter's data blocks; false only if it is not.
+    #[inline]
+    pub fn may_hold(self, hash: u64) -> bool {
+        let Some(words) = self.0.as_chunks().0.first_chunk::<WORDS>() else { return false }; // of no items
+        let words = words.iter().copied().map(u32::from_le_bytes);
+        // All of them, without a branch for each.
+        words.zip(masks(hash)).fold(0, |missing, (word, mask)| missing | (!word & mask)) == 0
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::file::hash::key_hash;
+
+    fn may_hold(filter: &[u8], hash: u64) -> bool {
+        FilterBlock::of(filter, hash).may_hold(hash)
+    }
 
     #[test]
     fn a_filter_holds_what_it_was_given_and_little_else() {

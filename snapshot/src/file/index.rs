@@ -1,7 +1,7 @@
 //! The index: where each data block is, its first key and its filter.
 
 use crate::error::{Damage, ensure};
-use crate::file::filter::{FILTER_BLOCK_BYTES, Filtering, may_hold};
+use crate::file::filter::{FILTER_BLOCK_BYTES, FilterBlock, Filtering};
 use crate::file::hash::prefix;
 use crate::format::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, BLOCK_TRAILER_BYTES, Footer, INDEX_ENTRY_BYTES, IndexEntry,
@@ -165,6 +165,10 @@ impl<'a> IndexView<'a> {
 
     /// Whether block `number` may hold the key with this hash; `filters` is the filter section.
     pub fn may_hold(&self, filters: &[u8], number: usize, hash: u64) -> bool {
+        self.filter_block(filters, number, hash).may_hold(hash)
+    }
+
+    fn filter_block<'f>(&self, filters: &'f [u8], number: usize, hash: u64) -> FilterBlock<'f> {
         let start = |number| {
             let start =
                 usize::try_from(self.entry(number).filter_start).expect("checked: within the section");
@@ -173,20 +177,24 @@ impl<'a> IndexView<'a> {
         let number = number >> self.filtering.shift << self.filtering.shift;
         let next = number + (1 << self.filtering.shift);
         let end = if next < self.len() { start(next) } else { filters.len() };
-        may_hold(&filters[start(number)..end], hash)
+        FilterBlock::of(&filters[start(number)..end], hash)
     }
 
-    /// Whether the file may hold a key, as far as a filter of many blocks tells.
+    /// The part of the filters that tells whether the file may hold a key. `None`: each data block has a filter of its own.
     #[inline]
-    pub fn may_hold_anywhere(&self, filters: &[u8], key: &[u8], hash: u64) -> bool {
+    pub fn filter_of_key<'f>(&self, filters: &'f [u8], key: &[u8], hash: u64) -> Option<FilterBlock<'f>> {
         let (shift @ 1.., Some(last), wanted) = (self.filtering.shift, self.len.checked_sub(1), prefix(key))
         else {
-            return true;
+            return None;
         };
         let begins_by_key = |part: usize| {
             self.prefix(part << shift).cmp(&wanted).then_with(|| self.key(part << shift).cmp(key)).is_le()
         };
-        self.may_hold(filters, (partition(1..(last >> shift) + 1, begins_by_key) - 1) << shift, hash)
+        Some(self.filter_block(
+            filters,
+            (partition(1..(last >> shift) + 1, begins_by_key) - 1) << shift,
+            hash,
+        ))
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raft::Index;
+use smallvec::SmallVec;
 
 use super::walk::Way;
 use super::walk::{Items, Source};
@@ -12,7 +13,7 @@ use crate::cache::lookups::{Lookups, NotYet};
 use crate::cache::open_file::{Miss, OpenFile};
 use crate::cache::pager::Bytes;
 use crate::error::SnapshotError;
-use crate::file::hash::prefix;
+use crate::file::hash::{key_hash, prefix};
 use crate::file::pins::Pins;
 use crate::file::reader::{Access, SortedFile};
 use crate::file::reader::{Detail, Reader};
@@ -23,6 +24,9 @@ use crate::machine::frozen::CheckEntry;
 
 /// Background work has so many blocks loaded at a time: some milliseconds of reading.
 const BACKGROUND_BLOCKS: usize = 256;
+
+/// A lookup asks the filters of this many runs together: about the reads that a processor has in flight.
+const RUNS_AT_ONCE: usize = 8;
 
 /// A value, and the entry that its file stands at.
 pub(super) type Found<'a> = Option<(&'a [u8], Index)>;
@@ -66,24 +70,37 @@ impl Version {
         self.runs.iter().map(move |run| (Source::Run(run, reader), run[0].index()))
     }
 
+    /// The file of a run in whose range a key lies.
+    #[inline]
+    fn file_of(&self, run: usize, key: &[u8]) -> &Arc<OpenFile> {
+        let (run, prefixes, wanted) = (&self.runs[run], &self.prefixes[run][1..], prefix(key));
+        let (below, to) = (
+            prefixes.partition_point(|first| *first < wanted),
+            prefixes.partition_point(|first| *first <= wanted),
+        );
+        &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)]
+    }
+
     pub(super) fn search<'a>(&'a self, key: &[u8], reader: Reader<'a>) -> Result<Found<'a>, Miss> {
-        for (number, run) in (1..).zip(&self.runs) {
-            let (prefixes, wanted) = (&self.prefixes[number - 1][1..], prefix(key));
-            let (below, to) = (
-                prefixes.partition_point(|first| *first < wanted),
-                prefixes.partition_point(|first| *first <= wanted),
-            );
-            let open = &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)];
-            let found = match number == self.runs.len() {
-                true => open.file.get_by(key, reader),
-                false if runtime::mutant!("store.reads_oldest_file") => continue,
-                false => open.file.get_filtered_by(key, reader),
-            };
-            if let Some(value) = found.map_err(|error| Miss::of(error, open))? {
-                return Ok(Some((value, open.index())));
+        let Some(oldest) = self.runs.len().checked_sub(1) else { return Ok(None) };
+        let (upper, hash) =
+            (if runtime::mutant!("store.reads_oldest_file") { 0 } else { oldest }, key_hash(key));
+        for first in (0..upper).step_by(RUNS_AT_ONCE) {
+            // The filters of several runs are found before any is read, so that the processor waits for their memory only once.
+            let files = (first..upper.min(first + RUNS_AT_ONCE)).map(|run| self.file_of(run, key));
+            let mut filters = SmallVec::<[_; RUNS_AT_ONCE]>::from_iter(files.map(|open| (open, None)));
+            filters.iter_mut().for_each(|(open, filter)| *filter = open.file.filter_of_key(key, hash));
+            filters.retain(|(_, filter)| filter.is_none_or(|filter| filter.may_hold(hash)));
+            for (open, _) in filters {
+                let found = open.file.get_filtered_by(key, reader).map_err(|error| Miss::of(error, open))?;
+                if let Some(value) = found {
+                    return Ok(Some((value, open.index())));
+                }
             }
         }
-        Ok(None)
+        let open = self.file_of(oldest, key);
+        let found = open.file.get_by(key, reader).map_err(|error| Miss::of(error, open))?;
+        Ok(found.map(|value| (value, open.index())))
     }
 }
 

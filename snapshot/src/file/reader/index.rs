@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::Reader;
 use super::{Access, SortedFile, usize_range};
 use crate::error::{Damage, SnapshotError};
+use crate::file::filter::FilterBlock;
 use crate::file::hash::key_hash;
 use crate::file::index::IndexView;
 use crate::file::places::BlockPlace;
@@ -68,6 +69,13 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
     /// None: they are not resident. They are optional: without them a lookup may read one block too many.
     pub(super) fn filters(&self) -> Option<&[u8]> {
         self.has_section(Section::Filters).then(|| self.filter_bytes())
+    }
+
+    /// The part of the filters that tells whether the file may hold a key. `None`: only a search of the index can tell.
+    #[inline]
+    pub(crate) fn filter_of_key(&self, key: &[u8], hash: u64) -> Option<FilterBlock<'_>> {
+        let filters = self.filters().filter(|_| self.has_section(Section::Index))?;
+        view(&self.layout.footer, self.section_bytes(Section::Index)).filter_of_key(filters, key, hash)
     }
 
     /// The filters, sound or not.

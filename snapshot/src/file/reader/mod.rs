@@ -131,7 +131,7 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         }
     }
 
-    /// The same for files that lack most keys. It asks the filters first, and looks at one block in a hundred in vain.
+    /// The same for files that lack most keys. It asks the filter of each block first, and looks at one block in a hundred in vain.
     ///
     /// # Errors
     ///
@@ -145,9 +145,6 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             return Ok(Some(found));
         }
         let (index, filters, hash) = (self.index_by(reader.access)?, self.filters(), key_hash(key));
-        if filters.is_some_and(|filters| !index.may_hold_anywhere(filters, key, hash)) {
-            return Ok(None);
-        }
         let may_hold = |number: &usize| filters.is_none_or(|filters| index.may_hold(filters, *number, hash));
         self.find(key, index.candidates(key).filter(may_hold), reader)
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::{Access, Detail, FileItems, Reader, SortedFile};
 use crate::error::SnapshotError;
+use crate::file::hash::key_hash;
 use crate::file::pins::Pins;
 
 /// A file, with the blocks that were decompressed for one thread. Each read waits for the disk.
@@ -27,6 +28,10 @@ impl<B: Deref<Target = [u8]>> FileReader<B> {
 
     /// The same, after a look at the filters.
     pub fn get_filtered(&self, key: &[u8]) -> Result<Option<&[u8]>, SnapshotError> {
+        let hash = key_hash(key);
+        if self.file.filter_of_key(key, hash).is_some_and(|filter| !filter.may_hold(hash)) {
+            return Ok(None);
+        }
         self.file.get_filtered_by(key, self.reader())
     }
 
