@@ -1121,6 +1121,16 @@ fn cold_values_are_freed_in_a_small_cache() {
 }
 
 #[test]
+fn a_weighed_transaction_holds_up_no_group() {
+    on_many_seeds(cold_scripts::a_weighed_transaction_holds_up_no_group);
+}
+
+#[test]
+fn maxmemory_holds_after_a_start() {
+    on_many_seeds(cold_scripts::maxmemory_holds_after_a_start);
+}
+
+#[test]
 fn a_blind_transaction_waits_for_no_disk() {
     on_many_seeds(cold_scripts::a_blind_transaction_waits_for_no_disk);
 }

@@ -303,6 +303,40 @@ pub fn a_blind_transaction_waits_for_no_disk(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Under a `maxmemory` a blind write needs the sizes of its cold keys. Over several groups it waits for them at its Lock.
+pub fn a_weighed_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
+    script.until_done(0, "CONFIG SET maxmemory 1gb");
+    script.pass(2000 * MS);
+    let undeclared = "EVAL \"redis.call('SET','k1','new') redis.call('SET','k3','new')\" 2 x y";
+    for cold in ["MSET k0 new k2 new", undeclared] {
+        ["a", "b"].into_iter().for_each(|key| script.put(0, key, "1"));
+        script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
+        script.send_aside(random.usize(..nodes), cold);
+        script.pass(100 * MS);
+        ["INCR a", "INCR b"].into_iter().for_each(|warm| claim_at_once(&mut script, 0, warm));
+        script.pass(1000 * MS);
+    }
+    let values = script.ask_at_once(0, "MGET k0 k1 k2 k3");
+    script.claim(values == Some(Value::Array(vec![bulk("new"); 4])), &format!("the keys are {values:?}"));
+    script.end();
+}
+
+/// The keys exceed `maxmemory` and the cache. The first write after a start is refused, and a delete makes room.
+pub fn maxmemory_holds_after_a_start(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys(&mut random, trace);
+    script.until_done(0, "CONFIG SET maxmemory 100k");
+    script.pass(2000 * MS);
+    (0..nodes).for_each(|machine| script.save(machine));
+    script.pass(1000 * MS);
+    (0..nodes).for_each(|machine| script.restart(machine));
+    let reply = script.ask(random.usize(..nodes), "SET more 1");
+    script.claim(reply.as_ref().and_then(Value::error_code) == Some("OOM"), &format!("SET gives {reply:?}"));
+    script.until_done(0, &format!("DEL{}", String::from_iter((0..10).map(|key| format!(" k{key}")))));
+    script.until_done(0, "SET more 1");
+    script.end();
+}
+
 /// Large hashes are deleted while the cache holds less than half of them. Freeing them loads each block about once.
 pub fn cold_values_are_freed_in_a_small_cache(mut random: Rng, trace: Trace) {
     const HASHES: u64 = 8;

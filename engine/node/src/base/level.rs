@@ -62,6 +62,9 @@ pub(crate) const TYPED_FRAMES: Feature = Feature { what: "a typed frame", needs:
 /// Sorted files of version 2, and manifests with runs of several files.
 pub(crate) const BOUNDED_FILES: Feature = Feature { what: "a run of several files", needs: Level(4) };
 
+/// The size of a group's keys in the head of its checkpoint. Below this level a start weighs them again.
+pub const SAVED_SIZES: Feature = Feature { what: "the size of the data in a checkpoint", needs: Level(4) };
+
 /// A removal or a slot move can be cancelled.
 pub(crate) const CANCELLING: Feature = Feature { what: "cancelling", needs: Level(4) };
 

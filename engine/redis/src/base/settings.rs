@@ -104,6 +104,13 @@ settings! {
     tracked_keys_max: u64 = 1_000_000, "tracking-table-max-keys", within(0..=i64::MAX), u64::to_string;
 }
 
+impl Settings {
+    /// Whether even a blind write reads the value that it replaces: for that value's size, or for an event that names its type.
+    pub fn reads_replaced_values(&self) -> bool {
+        self.dataset_bytes_max > 0 || self.events.has_replacements()
+    }
+}
+
 fn within<N: TryFrom<i64>>(range: RangeInclusive<i64>) -> impl Fn(&str) -> Result<N, String> {
     move |text| {
         let number: i64 = text.parse().map_err(|_| "argument couldn't be parsed into an integer")?;

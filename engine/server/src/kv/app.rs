@@ -16,7 +16,10 @@ use redis::{Command, Limits};
 use smallvec::SmallVec;
 use snapshot::{CheckEntry, Maintenance, RangeTombstones, RestoreError, Spots, Store};
 
-use super::databases::{range_tombstones, restore_head, save_head, save_range_tombstones};
+use super::counting::Sizes;
+use super::databases::{
+    range_tombstones, restore_head, save_head, save_range_tombstones, sizes, sizes_section,
+};
 use super::drawing::Drawing;
 use super::entry::{self, map_key, restore_key};
 use super::expiring_pieces::is_expiry;
@@ -32,7 +35,7 @@ use node::app::{
     Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
     Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, RoomFor, Status, Stored, Verdict,
 };
-use node::base::level::{BUNDLES, ESTIMATES, Level};
+use node::base::level::{BUNDLES, ESTIMATES, Level, SAVED_SIZES};
 
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
 const CACHED_KEYS: usize = 2048;
@@ -342,8 +345,12 @@ impl Stored for Kv {
     const CHECK: CheckEntry = check_entry;
 
     fn save_head(&self) -> Vec<u8> {
-        [save_range_tombstones(self.store.range_tombstones()), save_head(&self.counts, &self.databases)]
-            .concat()
+        let mut head = save_range_tombstones(self.store.range_tombstones());
+        if self.tuning.level >= SAVED_SIZES.needs && !runtime::mutant!("kv.sizes_not_saved") {
+            head.extend(sizes_section(&self.sizes()));
+        }
+        head.extend(save_head(&self.counts, &self.databases));
+        head
     }
 
     fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
@@ -354,9 +361,10 @@ impl Stored for Kv {
             {
                 return Err(RestoreError::new("the files are those of other slots"));
             }
-            (self.counting.unweighed, tombstones) = (usize::MAX, range_tombstones(bytes));
+            tombstones = range_tombstones(bytes);
             self.group.sweep = (databases.drawn > 0).then(Sweep::default);
             (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
+            self.restore_sizes(sizes(bytes).unwrap_or(Sizes::UNKNOWN));
             let scripts = &self.databases.scripts;
             self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));
         }
@@ -576,8 +584,7 @@ impl Kv {
 
     /// Reads what a blind write needs of its key, and returns whether that may have parts.
     pub(super) fn look_at_replaced(&self, db: u8, key: &[u8], level: Level) -> bool {
-        let settings = &self.tuning.settings;
-        if level < ESTIMATES.needs || settings.dataset_bytes_max > 0 || settings.events.has_replacements() {
+        if level < ESTIMATES.needs || self.tuning.settings.reads_replaced_values() {
             return self.look_at_key(db, key);
         }
         runtime::pulse::work(super::keys::STEP_UNITS);

@@ -5,7 +5,9 @@ use std::cell::Cell;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-use super::counts::Counts;
+use redis::pack::{self, Pack};
+
+use super::counts::{BytesByDatabase, Counts};
 use super::hash::Position;
 use super::machine::Kv;
 
@@ -46,6 +48,34 @@ pub(super) enum Change {
     Was(Weight),
     /// The key's block was not in memory. The files' filters say that it exists, and err for one key in a hundred.
     Unknown,
+}
+
+/// The sizes of the keys, as a checkpoint keeps them. With them `maxmemory` holds from the first write after a start.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sizes {
+    /// As in [`Counting`].
+    pub(super) unweighed: usize,
+    pub(super) own: BytesByDatabase,
+    /// Those of the keys that have come ahead of their slots.
+    pub(super) arriving: BytesByDatabase,
+}
+
+impl Sizes {
+    /// Those of a checkpoint that has none.
+    pub(super) const UNKNOWN: Sizes = Sizes { unweighed: usize::MAX, own: [0; _], arriving: [0; _] };
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        pack::put_number(out, self.unweighed as u64);
+        [self.own, self.arriving].into_iter().for_each(|bytes| pack::put_numbers(out, bytes));
+    }
+
+    pub(super) fn decode(rest: &mut Pack<'_>) -> Option<Sizes> {
+        let mut sizes = Sizes { unweighed: rest.number()?, ..Sizes::UNKNOWN };
+        for bytes in sizes.own.iter_mut().chain(&mut sizes.arriving) {
+            *bytes = rest.number()?;
+        }
+        Some(sizes)
+    }
 }
 
 /// Whether the counts are exact, and the pass that makes them exact.
@@ -146,6 +176,20 @@ impl Kv {
             counts.weigh(db, old.bytes, new.bytes);
         }
         self.change_deadline(position, old.expires, new.expires);
+    }
+
+    pub(super) fn sizes(&self) -> Sizes {
+        Sizes {
+            unweighed: self.counting.unweighed,
+            own: self.counts.bytes_by_database(),
+            arriving: self.arrival().map(|arrival| arrival.counts.bytes_by_database()).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn restore_sizes(&mut self, Sizes { unweighed, own, arriving }: Sizes) {
+        self.counting.unweighed = unweighed;
+        self.counts.set_bytes(own);
+        self.arrival_mut().into_iter().for_each(|arrival| arrival.counts.set_bytes(arriving));
     }
 
     /// Has the keys counted and weighed again.

@@ -11,6 +11,8 @@ use std::ops::Range;
 /// The type byte of the saved counts, at the offset where an entry has its type.
 const COUNTS_TYPE: u8 = 2;
 
+pub(super) type BytesByDatabase = [u64; DATABASES as usize];
+
 /// Numbers of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Counts {
@@ -24,7 +26,7 @@ struct OfDatabase {
     len: usize,
     /// The number of keys with a deadline.
     expiring: usize,
-    /// The memory that the keys would take. It is not saved: a start counts it again.
+    /// The memory that the keys would take. It is saved apart, with the [sizes](super::counting::Sizes).
     bytes: u64,
     slot_lens: SlotLens,
 }
@@ -88,6 +90,15 @@ impl Counts {
     /// The memory that all keys would take.
     pub(super) fn bytes(&self) -> u64 {
         self.databases.iter().fold(0, |sum, database| sum.saturating_add(database.bytes))
+    }
+
+    /// The same for each database.
+    pub(super) fn bytes_by_database(&self) -> BytesByDatabase {
+        self.databases.each_ref().map(|database| database.bytes)
+    }
+
+    pub(super) fn set_bytes(&mut self, all: BytesByDatabase) {
+        self.databases.iter_mut().zip(all).for_each(|(database, bytes)| database.bytes = bytes);
     }
 
     /// The number of keys with a deadline.

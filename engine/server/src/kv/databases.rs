@@ -12,6 +12,7 @@ use redis::waiting::Queues;
 use redis::{DATABASES, StoredScripts};
 use snapshot::RangeTombstones;
 
+use super::counting::Sizes;
 use super::counts::Counts;
 use super::drawing::Counters;
 use super::hash::Position;
@@ -50,6 +51,9 @@ const HAS_RANGE_TOMBSTONES: u8 = 8;
 /// Saved flag, from feature level 4 on: the counters of the partitions follow, then a head without this flag.
 const HAS_COUNTERS: u8 = 9;
 
+/// Saved flag, from feature level 4 on: the sizes of the keys follow, then a head without this flag.
+const HAS_SIZES: u8 = 10;
+
 /// What stands in front of the rest of the head, if the store has range tombstones.
 pub(super) fn save_range_tombstones(tombstones: &RangeTombstones) -> Vec<u8> {
     let (mut head, mut encoded) = (Vec::new(), Vec::new());
@@ -68,6 +72,19 @@ pub fn range_tombstones(head: &[u8]) -> RangeTombstones {
 
 fn take_range_tombstones(rest: &mut Pack<'_>) -> Result<RangeTombstones, RestoreError> {
     Ok(section(rest, HAS_RANGE_TOMBSTONES, |rest| RangeTombstones::decode(rest.next()?))?.unwrap_or_default())
+}
+
+/// What stands behind the range tombstones.
+pub(super) fn sizes_section(sizes: &Sizes) -> Vec<u8> {
+    let mut section = vec![DATABASES_TYPE, HAS_SIZES];
+    sizes.encode(&mut section);
+    section
+}
+
+/// The sizes in a head, if it has them.
+pub(super) fn sizes(head: &[u8]) -> Option<Sizes> {
+    let rest = &mut Pack(head);
+    take_range_tombstones(rest).and_then(|_| section(rest, HAS_SIZES, Sizes::decode)).ok()?
 }
 
 /// Encodes the head, which is saved under the empty key. It ends with the key counts; the databases and their length
@@ -128,6 +145,7 @@ fn save_plain_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
 pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreError> {
     let rest = &mut Pack(bytes);
     take_range_tombstones(rest)?;
+    section(rest, HAS_SIZES, Sizes::decode)?;
     let counters = section(rest, HAS_COUNTERS, Counters::decode)?;
     let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
@@ -439,10 +457,22 @@ mod tests {
         );
     }
 
+    #[test]
+    fn the_bytes_of_sizes_stay_as_they_are_in_checkpoints() {
+        let mut saved = Sizes { unweighed: 2, ..Sizes::UNKNOWN };
+        (saved.own[0], saved.arriving[15]) = (300, 7);
+        let (section, counts) = (sizes_section(&saved), Counts::new(0..2));
+        assert_eq!(section, [&b"\x03\x0a\x02\xac\x02"[..], &[0; 30], b"\x07"].concat());
+        let head = [section, counts.save()].concat();
+        assert_eq!((sizes(&head), sizes(&counts.save())), (Some(saved), None));
+        assert_eq!(restore_head(&head), Ok((counts, Databases::default())));
+    }
+
     proptest! {
         #[test]
         fn any_bytes_restore_or_are_refused(bytes: Vec<u8>) {
             let _ = restore_head(&bytes);
+            let _ = restore_head(&[&[DATABASES_TYPE, HAS_SIZES][..], &bytes].concat());
             let _ = restore_head(&[&b"\x03\0\x30\0\0\0"[..], &bytes].concat());
         }
     }

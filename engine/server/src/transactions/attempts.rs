@@ -186,7 +186,7 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         calls: None,
     };
     for item in items.iter() {
-        run.borrowed.foresee(&item.bytes, &item.watched, tuning.settings.events, &shard.texts);
+        run.borrowed.foresee(&item.bytes, &item.watched, &tuning.settings, &shard.texts);
     }
     let Settled { mut replies, published, changes, tells_time } = run.settle(items).await?;
     shard.libraries.replace(run.borrowed.libraries.clone());

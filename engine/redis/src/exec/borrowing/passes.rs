@@ -6,7 +6,8 @@ use super::borrowed::{Borrowed, Depth};
 use super::changes::{Change, Changes};
 use super::needs::Need;
 use crate::base::args::is;
-use crate::base::events::{Class, Events};
+use crate::base::events::Class;
+use crate::base::settings::Settings;
 use crate::base::sha::{Sha, name_of};
 use crate::data::keyspace::Keyspace;
 use crate::entry::claim::lock_number;
@@ -96,7 +97,7 @@ impl Reach for Borrowed {
         }
         self.misses_before_call.set(self.missed.borrow().len());
         // A command that stops at its first absent key would take a pass for each.
-        call.for_each_key(|db, key| match depth {
+        call.for_each_key(|db, key| match depth.max(self.depth_min.get()) {
             Depth::Name => self.ask_for(db, key, depth),
             _ => _ = self.peek(db, key),
         });
@@ -152,10 +153,12 @@ impl Borrowed {
         &mut self,
         request: &[u8],
         watched: &[u16],
-        events: Events,
+        settings: &Settings,
         text_of: &dyn Fn(&Sha) -> Option<Arc<[u8]>>,
     ) {
-        if events.has_replacements() || events.wants(Class::New) {
+        // A Lock can wait aside for the blocks that it borrows from, but a Commit that misses one holds up its group.
+        let commit_reads = settings.reads_replaced_values() && !runtime::mutant!("commit.first_to_read");
+        if commit_reads || settings.events.wants(Class::New) {
             self.depth_min.set(Depth::Outline);
         }
         let Some(command) = Command::unwrapped(request) else { return };

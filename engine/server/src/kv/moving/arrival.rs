@@ -62,7 +62,7 @@ impl Inflow {
             first_due: Position::from_cursor(pack.number()?),
             first_field_ms: pack.number()?,
             counts: Counts::restore(pack.next()?).ok()?,
-            is_estimate: true, // saved counts lack the bytes
+            is_estimate: true, // a checkpoint does not say whether its counts are exact
             flushes: if pack.0.is_empty() {
                 None
             } else {
@@ -86,15 +86,19 @@ impl Kv {
         self.databases.moves.as_mut()?.arrival.as_deref_mut()
     }
 
+    pub(in crate::kv) fn arrival(&self) -> Option<&Inflow> {
+        self.databases.moves.as_ref()?.arrival.as_deref()
+    }
+
     /// Whether a key has come ahead of its slot.
     pub(in crate::kv) fn is_arriving(&self, position: Position) -> bool {
-        let arrival = self.databases.moves.as_ref().and_then(|moves| moves.arrival.as_ref());
+        let arrival = self.arrival();
         arrival.is_some_and(|arrival| arrival.counts.slots().contains(&position.slot()))
     }
 
     /// Whether a prepared transaction relies on the keys that have come.
     fn is_arrival_sealed(&self) -> bool {
-        let arrival = self.databases.moves.as_ref().and_then(|moves| moves.arrival.as_ref());
+        let arrival = self.arrival();
         let record = arrival.and_then(|arrival| self.databases.ledger.records.get(&arrival.prepared_by));
         record.is_some_and(|record| record.state == State::Prepared) && !runtime::mutant!("moving.not_sealed")
     }
