@@ -1126,6 +1126,11 @@ fn a_weighed_transaction_holds_up_no_group() {
 }
 
 #[test]
+fn a_pause_of_the_writes_shortens_the_next_start() {
+    on_many_seeds(compaction_scripts::a_pause_of_the_writes_shortens_the_next_start);
+}
+
+#[test]
 fn maxmemory_holds_after_a_start() {
     on_many_seeds(cold_scripts::maxmemory_holds_after_a_start);
 }

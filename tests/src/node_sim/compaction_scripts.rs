@@ -108,6 +108,30 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// The files exceed the cache, and the writes pause after a long log. The next start has none of that log to replay.
+pub fn a_pause_of_the_writes_shortens_the_next_start(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 128 << 20, 1);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
+    });
+    script.put(0, "saved", "1");
+    script.save(0);
+    script.pass(1000 * MS);
+    let value = "x".repeat(60_000);
+    for (writes, is_flushed) in [(10, false), (300, true)] {
+        write_all(&mut script, &vec![format!("SET k {value}"); writes]);
+        script.pass(4000 * MS);
+        let (flushed, applied) = script.log(0);
+        script.claim(
+            (flushed == applied) == is_flushed,
+            &format!("{flushed} of {applied} entries are flushed"),
+        );
+    }
+    script.restart(0);
+    script.wait_holds(0, "k", Some(&value));
+    script.end();
+}
+
 /// A follower loses its power within a transfer. It installs the files that it had by then, and is not sent them again.
 pub fn a_transfer_outlasts_its_receivers_restart(mut random: Rng, trace: Trace) {
     let (mut script, value) = (

@@ -18,7 +18,7 @@ const DEAD_PARTS_WHEN_FULL: u64 = 32;
 const DEAD_BYTES_MIN: u64 = 32 << 10;
 /// A compaction begins when the group has not changed for this long, so that it does not copy keys which are
 /// about to be deleted.
-const QUIET_FOR: Duration = Duration::from_secs(2);
+pub(super) const QUIET_FOR: Duration = Duration::from_secs(2);
 /// It waits no longer than this, and this long after a failure.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raft::Time;
 
+use super::group_files::QUIET_FOR;
 use crate::shard::pacer::Lag;
 
 /// Reviews between two rounds, when the log or the memtables grow fast.
@@ -19,6 +20,9 @@ const RETRY_SOON_AFTER: Duration = Duration::from_millis(200);
 const REPEATED_WORK_MAX: Duration = Duration::from_secs(2);
 /// About how many bytes of entries a flush covers in a microsecond. Cheap commands wait for their round.
 const FLUSHED_BYTES_PER_US: u64 = 32;
+
+/// An idle shard begins a round after this much log, which a start replays in about a tenth of a second.
+const IDLE_ROUND_BYTES: u64 = 16 << 20;
 
 /// The replicas whose checkpoints are due by the work that a start would repeat: those with at least half of
 /// an even share of it. `unflushed` has each replica with the time and the bytes of its unflushed entries.
@@ -60,6 +64,8 @@ pub(super) struct CheckpointPlan {
     round_at: u64,
     /// The log's size when it was opened. It counts as growth until the first round.
     inherited_bytes: u64,
+    /// The log's count of the bytes of entries, and since when it has had that count.
+    entries: (u64, Time),
     queue: VecDeque<usize>,
     /// The queued replicas whose last flush has failed. They wait for their turn, since their room may come from
     /// the flush of another.
@@ -84,6 +90,7 @@ impl CheckpointPlan {
             unflushed_bytes_max,
             round_at: opened.written_bytes,
             inherited_bytes: opened.live_bytes,
+            entries: (0, Time(0)),
             queue: VecDeque::new(),
             failed: BTreeSet::new(),
             retry_at: Time(0),
@@ -137,6 +144,18 @@ impl CheckpointPlan {
             return self.queue.iter().all(|number| self.failed.contains(number));
         }
         self.queue.is_empty() && (self.grown_bytes(log) >= self.after_bytes || self.are_memtables_half_full())
+    }
+
+    /// Takes the log's count of the bytes of entries.
+    pub(super) fn note_entries(&mut self, now: Time, bytes: u64) {
+        if bytes != self.entries.0 {
+            self.entries = (bytes, now);
+        }
+    }
+
+    /// Whether the writes have paused, and left a log that would delay the next start.
+    pub(super) fn is_idle_with_long_log(&self, now: Time, log: LogFacts) -> bool {
+        now >= self.entries.1 + QUIET_FOR && self.grown_bytes(log) >= IDLE_ROUND_BYTES
     }
 
     /// The log's growth since the newest round began.
@@ -245,6 +264,18 @@ mod tests {
         assert!(!plan.wants_round(facts(5000, 5000)), "one round at a time");
         assert_eq!(drain(&mut plan), [1, 3, 0, 2]);
         assert!(plan.wants_round(facts(2000, 2000)) && !plan.wants_round(facts(1999, 1999)));
+    }
+
+    #[test]
+    fn a_pause_of_the_writes_makes_one_round_due_if_the_log_is_long() {
+        let mut plan = CheckpointPlan::new(256 << 20, u64::MAX, 1 << 40, facts(0, 0));
+        let (short, long, later) = (facts(15 << 20, 0), facts(16 << 20, 0), NOW + QUIET_FOR);
+        [NOW, later].into_iter().for_each(|now| plan.note_entries(now, 7));
+        assert!(plan.is_idle_with_long_log(later, long) && !plan.is_idle_with_long_log(later, short));
+        plan.note_entries(later, 8);
+        assert!(!plan.is_idle_with_long_log(later, long));
+        plan.begin_round(long, [(0, 1)].into_iter());
+        assert!(!plan.is_idle_with_long_log(later + QUIET_FOR, long));
     }
 
     #[test]

@@ -275,8 +275,14 @@ impl<D: Disk> Checkpoints<D> {
             count_due(turn, groups, first.iter().copied().filter(|replica| !self.plan.has(*replica)));
             self.plan.put_first(&first);
         }
+        self.plan.note_entries(turn.now, log.entries_bytes());
+        // Data that fits into memory gains from rare flushes, since most of its writes replace unflushed ones.
+        let shortens_start = !self.files.loader.fits()
+            && self.plan.is_idle_with_long_log(turn.now, facts)
+            && !runtime::mutant!("save.idle_log_stays");
+        let is_early =
+            self.plan.is_empty() && (shortens_start || self.space.wants_round(self.plan.lag(facts).bytes));
         // A replica that applies its log after a start would be flushed in the middle of that.
-        let is_early = self.plan.is_empty() && self.space.wants_round(self.plan.lag(facts).bytes);
         if (self.plan.wants_round(facts) || is_early)
             && (!groups.iter().any(Replica::is_replaying) || self.plan.are_memtables_full())
         {
