@@ -1131,6 +1131,11 @@ fn a_pause_of_the_writes_shortens_the_next_start() {
 }
 
 #[test]
+fn a_large_transaction_is_weighed_by_all_replicas() {
+    on_many_seeds(cold_scripts::a_large_transaction_is_weighed_by_all_replicas);
+}
+
+#[test]
 fn maxmemory_holds_after_a_start() {
     on_many_seeds(cold_scripts::maxmemory_holds_after_a_start);
 }

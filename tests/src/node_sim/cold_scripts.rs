@@ -322,6 +322,35 @@ pub fn a_weighed_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A transaction overwrites cold keys under a `maxmemory`, with more changes than the ledger holds. It uses each key once, and all
+/// replicas weigh them alike.
+pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Trace) {
+    const OVERWRITE: &str = "EVAL \"for i=0,39 do redis.call('SET','k'..i,string.rep('x',60000)) end\" 2 a b";
+    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
+    script.until_done(
+        0,
+        "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0",
+    );
+    (0..nodes).for_each(|machine| script.save(machine));
+    script.pass(2000 * MS);
+    script.until_done(0, OVERWRITE);
+    script.pass(2000 * MS);
+    for machine in 0..nodes {
+        let info =
+            script.ask_at_once(machine, "INFO memory").and_then(|info| info.text()).unwrap_or_default();
+        let bytes = info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok());
+        script.claim(bytes >= Some(40 * 60_000_u64), &format!("machine {machine} has {bytes:?} bytes"));
+    }
+    for lines in [&["MSET k0 a k1 b k2 c k3 d"][..], &["MULTI", "TOUCH k0 k1 k2 k3", "EXEC"]] {
+        let before = script.ask_at_once(0, "OBJECT FREQ k0");
+        script.pipeline(0, &Vec::from_iter(lines.iter().map(ToString::to_string)));
+        let uses = [before, script.ask_at_once(0, "OBJECT FREQ k0")];
+        let is_one = matches!(uses, [Some(Value::Integer(old)), Some(Value::Integer(new))] if new == old + 1);
+        script.claim(is_one, &format!("{lines:?} has left the frequencies {uses:?}"));
+    }
+    script.end();
+}
+
 /// The keys exceed `maxmemory` and the cache. The first write after a start is refused, and a delete makes room.
 pub fn maxmemory_holds_after_a_start(mut random: Rng, trace: Trace) {
     let (mut script, nodes, _) = with_cold_keys(&mut random, trace);

@@ -108,27 +108,34 @@ pub fn reads_pass_slowed_writers(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// The files exceed the cache, and the writes pause after a long log. The next start has none of that log to replay.
+/// The files exceed the cache, and the writes pause. A long log is flushed then, but not while a follower lacks it.
 pub fn a_pause_of_the_writes_shortens_the_next_start(mut random: Rng, trace: Trace) {
-    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 128 << 20, 1);
         (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
     });
-    script.put(0, "saved", "1");
-    script.save(0);
-    script.pass(1000 * MS);
-    let value = "x".repeat(60_000);
-    for (writes, is_flushed) in [(10, false), (300, true)] {
-        write_all(&mut script, &vec![format!("SET k {value}"); writes]);
-        script.pass(4000 * MS);
+    let claim_flushed = |script: &mut Script, is_flushed: bool| {
+        script.pass(5000 * MS);
         let (flushed, applied) = script.log(0);
         script.claim(
             (flushed == applied) == is_flushed,
             &format!("{flushed} of {applied} entries are flushed"),
         );
-    }
-    script.restart(0);
-    script.wait_holds(0, "k", Some(&value));
+    };
+    script.pass(2000 * MS);
+    script.lead(0);
+    script.put(0, "saved", "1");
+    script.save(0);
+    claim_flushed(&mut script, true);
+    let writes = vec![format!("SET k {}", "x".repeat(60_000)); 10];
+    write_all(&mut script, &writes);
+    claim_flushed(&mut script, false);
+    script.kill(2);
+    (0..30).for_each(|_| write_all(&mut script, &writes));
+    claim_flushed(&mut script, false);
+    script.restart(2);
+    script.wait_has_all(2);
+    claim_flushed(&mut script, true);
     script.end();
 }
 

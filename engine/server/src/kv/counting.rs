@@ -53,8 +53,8 @@ pub(super) enum Change {
 /// The sizes of the keys, as a checkpoint keeps them. With them `maxmemory` holds from the first write after a start.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Sizes {
-    /// As in [`Counting`].
-    pub(super) unweighed: usize,
+    /// Every write has known the size that it replaced. Otherwise a start under a limit weighs all keys again.
+    pub(super) are_exact: bool,
     pub(super) own: BytesByDatabase,
     /// Those of the keys that have come ahead of their slots.
     pub(super) arriving: BytesByDatabase,
@@ -62,15 +62,15 @@ pub(super) struct Sizes {
 
 impl Sizes {
     /// Those of a checkpoint that has none.
-    pub(super) const UNKNOWN: Sizes = Sizes { unweighed: usize::MAX, own: [0; _], arriving: [0; _] };
+    pub(super) const UNKNOWN: Sizes = Sizes { are_exact: false, own: [0; _], arriving: [0; _] };
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        pack::put_number(out, self.unweighed as u64);
+        pack::put_number(out, self.are_exact.into());
         [self.own, self.arriving].into_iter().for_each(|bytes| pack::put_numbers(out, bytes));
     }
 
     pub(super) fn decode(rest: &mut Pack<'_>) -> Option<Sizes> {
-        let mut sizes = Sizes { unweighed: rest.number()?, ..Sizes::UNKNOWN };
+        let mut sizes = Sizes { are_exact: rest.flag()?, ..Sizes::UNKNOWN };
         for bytes in sizes.own.iter_mut().chain(&mut sizes.arriving) {
             *bytes = rest.number()?;
         }
@@ -84,6 +84,8 @@ pub(super) struct Counting {
     pub(super) is_estimate: bool,
     /// The number of keys whose size may differ from the counted size.
     pub(super) unweighed: usize,
+    /// The last pass was abandoned, or a blind write has overtaken it. `unweighed` leaves that out, or passes would never end.
+    has_missed_sizes: bool,
     /// A client got the estimate, so a pass is worth reading the disk.
     is_asked_for: Cell<bool>,
     pass: Option<Box<Pass>>,
@@ -180,14 +182,14 @@ impl Kv {
 
     pub(super) fn sizes(&self) -> Sizes {
         Sizes {
-            unweighed: self.counting.unweighed,
+            are_exact: self.counting.unweighed == 0 && !self.counting.has_missed_sizes,
             own: self.counts.bytes_by_database(),
             arriving: self.arrival().map(|arrival| arrival.counts.bytes_by_database()).unwrap_or_default(),
         }
     }
 
-    pub(super) fn restore_sizes(&mut self, Sizes { unweighed, own, arriving }: Sizes) {
-        self.counting.unweighed = unweighed;
+    pub(super) fn restore_sizes(&mut self, Sizes { are_exact, own, arriving }: Sizes) {
+        self.counting.unweighed = if are_exact { 0 } else { usize::MAX };
         self.counts.set_bytes(own);
         self.arrival_mut().into_iter().for_each(|arrival| arrival.counts.set_bytes(arriving));
     }
@@ -254,13 +256,36 @@ impl Kv {
         }
         (pass.rounds, pass.to) = (if to == pass.to { pass.rounds + 1 } else { 0 }, to);
         if is_all {
-            self.counting = Counting { is_estimate: pass.is_estimate, ..Counting::default() };
+            self.counting = Counting {
+                is_estimate: pass.is_estimate,
+                has_missed_sizes: pass.is_estimate,
+                ..Counting::default()
+            };
             self.counts = pass.counts;
         } else if pass.rounds < ROUNDS_MAX {
             self.counting.pass = Some(pass);
         } else {
             self.counting.is_asked_for.set(false);
-            self.counting.unweighed = 0;
+            self.counting.has_missed_sizes |= std::mem::take(&mut self.counting.unweighed) > 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_exact_only_after_a_pass_that_no_blind_write_has_overtaken() {
+        let mut kv = Kv::new(0..redis::SLOT_COUNT);
+        let (to, counts) = (Position::slot_start(redis::SLOT_COUNT), kv.counts.clone());
+        kv.counting.pass = Some(Box::new(Pass { to, counts, is_estimate: false, rounds: 0 }));
+        kv.count(0, Position::of(b"a"), Change::Unknown, Some(Weight::default()));
+        for are_exact in [false, true] {
+            kv.count_some();
+            assert_eq!((kv.counting.unweighed, kv.sizes().are_exact), (0, are_exact));
+            kv.restore_sizes(kv.sizes());
+            assert_eq!(kv.counting.unweighed == 0, are_exact, "a start weighs them again");
         }
     }
 }

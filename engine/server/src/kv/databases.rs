@@ -459,10 +459,10 @@ mod tests {
 
     #[test]
     fn the_bytes_of_sizes_stay_as_they_are_in_checkpoints() {
-        let mut saved = Sizes { unweighed: 2, ..Sizes::UNKNOWN };
+        let mut saved = Sizes { are_exact: true, ..Sizes::UNKNOWN };
         (saved.own[0], saved.arriving[15]) = (300, 7);
         let (section, counts) = (sizes_section(&saved), Counts::new(0..2));
-        assert_eq!(section, [&b"\x03\x0a\x02\xac\x02"[..], &[0; 30], b"\x07"].concat());
+        assert_eq!(section, [&b"\x03\x0a\x01\xac\x02"[..], &[0; 30], b"\x07"].concat());
         let head = [section, counts.save()].concat();
         assert_eq!((sizes(&head), sizes(&counts.save())), (Some(saved), None));
         assert_eq!(restore_head(&head), Ok((counts, Databases::default())));

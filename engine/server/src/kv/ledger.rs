@@ -299,8 +299,10 @@ impl Kv {
                     self.look_at_records(records);
                 }
             }
-            (StepAction::Commit { .. }, Some(record)) if !record.pieces.contains_key(&BODY) => {
-                self.look_at_changes(&record.body, level)
+            (StepAction::Commit { .. }, Some(record))
+                if !(record.pieces.contains_key(&BODY) && runtime::mutant!("commit.long_body_is_unread")) =>
+            {
+                self.look_at_changes(&self.body_of(record), level)
             }
             _ => {}
         }

@@ -25,7 +25,7 @@ const OUTLINE_BYTES_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum Need<'a> {
-    /// What stands under a key. An outline lacks the bytes of a long string.
+    /// What stands under a key. An outline lacks the bytes of a long string, and its loan is no use of the key.
     Key { db: u8, is_outline: bool, key: &'a [u8] },
     /// About `bytes` of a value's parts from a number on, as a [`Window`]. With 0 bytes it is that part alone.
     Parts { id: u64, from: u64, bytes: usize },
@@ -236,7 +236,8 @@ pub fn copy_loan(loan: &[u8], out: &mut Vec<u8>) {
 fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>) {
     match need {
         Need::Key { db, is_outline, key } => {
-            let Some(value) = keys.value(db, key) else { return };
+            let found = if is_outline { keys.peek(db, key) } else { keys.value(db, key) };
+            let Some(value) = found else { return };
             put_value(value, is_outline, out);
             if !is_outline {
                 lend_small_parts(keys, value, out);

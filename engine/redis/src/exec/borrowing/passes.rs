@@ -65,9 +65,9 @@ pub struct Settled {
 
 fn depth_of_call(call: &Call<'_>) -> Depth {
     match Registry::spec(call.number).map(|spec| spec.name) {
-        Some(
-            "del" | "unlink" | "exists" | "touch" | "type" | "ttl" | "pttl" | "keys" | "scan" | "randomkey",
-        ) => Depth::Outline,
+        Some("del" | "unlink" | "exists" | "type" | "ttl" | "pttl" | "keys" | "scan" | "randomkey") => {
+            Depth::Outline
+        }
         Some("mset") => Depth::Name,
         // A deadline in the past removes the key, if it is there.
         _ if call.overwrites() && !call.args.iter().skip(2).any(|arg| is(arg, "EXAT") || is(arg, "PXAT")) => {

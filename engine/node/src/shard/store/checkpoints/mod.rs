@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raft::{EntryId, GroupId, Index, Time};
+use raft::{EntryId, FollowerStatus, GroupId, Index, Time};
 use raftlog::{BatchSeq, DiskSpace, Log};
 use runtime::Disk;
 use snapshot::{FlushError, Flushed, Guard, Maintenance, Manifest, Merges, Rest, Saved};
@@ -276,12 +276,9 @@ impl<D: Disk> Checkpoints<D> {
             self.plan.put_first(&first);
         }
         self.plan.note_entries(turn.now, log.entries_bytes());
-        // Data that fits into memory gains from rare flushes, since most of its writes replace unflushed ones.
-        let shortens_start = !self.files.loader.fits()
-            && self.plan.is_idle_with_long_log(turn.now, facts)
-            && !runtime::mutant!("save.idle_log_stays");
-        let is_early =
-            self.plan.is_empty() && (shortens_start || self.space.wants_round(self.plan.lag(facts).bytes));
+        let is_early = self.plan.is_empty()
+            && (self.space.wants_round(self.plan.lag(facts).bytes)
+                || self.can_shorten_start(turn, groups, facts));
         // A replica that applies its log after a start would be flushed in the middle of that.
         if (self.plan.wants_round(facts) || is_early)
             && (!groups.iter().any(Replica::is_replaying) || self.plan.are_memtables_full())
@@ -292,6 +289,25 @@ impl<D: Disk> Checkpoints<D> {
             self.plan.begin_round(facts, unflushed.into_iter());
         }
         self.record_built(turn, log, groups);
+    }
+
+    /// Whether a pause of the writes is to be used for a round. Data that fits into memory is left to rare flushes, since most of its
+    /// writes replace unflushed ones.
+    fn can_shorten_start(&self, turn: &Turn, groups: &Groups, facts: LogFacts) -> bool {
+        let is_settled = |number: usize| {
+            let raft = groups[number].raft();
+            // A follower that is behind would need the whole checkpoint in place of the entries.
+            let has_all = |follower: &FollowerStatus| {
+                follower.matched == raft.last() || runtime::mutant!("save.idle_cuts_off_follower")
+            };
+            !self.is_under_way(number)
+                && raft.applied_index() == raft.last()
+                && raft.status().followers.iter().all(has_all)
+        };
+        self.plan.is_idle_with_long_log(turn.now, facts)
+            && !self.files.loader.fits()
+            && groups.numbers().all(is_settled)
+            && !runtime::mutant!("save.idle_log_stays")
     }
 
     /// The files of a replica's checkpoint.
