@@ -250,8 +250,10 @@ impl Replica {
             feed.begin(entry);
         }
         let (out, lookups) = answers.arena();
-        let (start, pass) =
-            (out.len(), Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts)), writer });
+        let (start, pass) = (
+            out.len(),
+            Pass { in_task: false, level, blocks: Some((lookups, &mut self.attempts.entry)), writer },
+        );
         match self.machine.apply(id, command, pass, out) {
             Ran::NeedsTask if Bundle::logged(command).is_some() && self.machine.has_bundles() => {
                 self.next_bundle = NextBundle::Entry
@@ -275,7 +277,8 @@ impl Replica {
     ) {
         let doing = Doing::Applying(self.group, entry.index);
         let ended = self.start_task(answers.lookups(), doing, move |worker, lookups| {
-            let pass = Pass { in_task: true, level, blocks: Some((lookups, &mut worker.attempts)), writer };
+            let pass =
+                Pass { in_task: true, level, blocks: Some((lookups, &mut worker.attempts.entry)), writer };
             match worker.machine.apply(entry, &command, pass, &mut worker.reply) {
                 Ran::NeedsBlocks => Ended::NeedsBlocks,
                 ran => Ended::Applied { entry, command_bytes: command.len(), ran },

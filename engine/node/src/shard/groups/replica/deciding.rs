@@ -111,7 +111,7 @@ impl Replica {
                     )
                 })
             };
-            let decided = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, decide).map_err(|_| {
+            let decided = lookups.attempt(&mut worker.attempts.decision, WALK_BLOCKS, decide).map_err(|_| {
                 // A killed command is the last of its decision.
                 let killed = misses.len().checked_sub(1).filter(|_| pulse::has_killed());
                 misses.push(lookups.misses());

@@ -73,7 +73,7 @@ impl Replica {
                     let pass = Pass {
                         in_task: true,
                         level,
-                        blocks: Some((lookups, &mut worker.attempts)),
+                        blocks: Some((lookups, &mut worker.attempts.entry)),
                         writer: None,
                     };
                     if worker.machine.apply(*entry, &bundle.bytes, pass, &mut answer) != Ran::Done {

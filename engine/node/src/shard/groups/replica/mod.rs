@@ -53,7 +53,6 @@ use raft::{
 use raftlog::{BatchSeq, Log};
 use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
-use snapshot::Attempts;
 
 use self::states::{NextEntries, Readiness, TaskState};
 use super::leader::{Leader, LockTable, Parked};
@@ -137,8 +136,7 @@ pub(crate) struct Replica {
     last_at_start: Index,
     entries: NextEntries,
     readiness: Readiness,
-    /// How often the next entry or read has missed blocks.
-    attempts: Attempts,
+    attempts: task::NextAttempts,
     skips: Skips,
 
     time: Timekeeping,
@@ -217,7 +215,7 @@ impl Replica {
             writes: VecDeque::new(),
             entries: NextEntries::InLog,
             readiness: Readiness::Ready,
-            attempts: Attempts::default(),
+            attempts: task::NextAttempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
             returns_bundles_until: 0,

@@ -115,7 +115,7 @@ impl Replica {
             self.cold_lanes().note_kill(heads[place].reply_to);
         }
         match self.cold_lanes().note_missed(&Vec::from_iter(missed.iter().map(|place| heads[*place]))) {
-            true => self.attempts = Attempts::default(),
+            true => self.attempts.decision = Attempts::default(),
             false => self.await_blocks(),
         }
     }

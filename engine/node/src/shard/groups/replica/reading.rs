@@ -6,7 +6,7 @@ use snapshot::{Lookups, NotYet};
 use super::Replica;
 use super::reads::Query;
 use super::round::NextBundle;
-use super::task::{Ended, Proof};
+use super::task::{Ended, Proof, ReadLine};
 use crate::app::bundle::Bundle;
 use crate::app::{Ahead, Matter, Ran};
 use crate::base::health::Doing;
@@ -40,11 +40,11 @@ impl Replica {
             if self.serve_short(ready.take(), &mut long, proof, answers) {
                 break true;
             }
-            if long.as_ref().is_some_and(|query| self.awaits_round(query, proof)) {
+            if long.as_ref().is_some_and(|(query, _)| self.awaits_round(query, proof)) {
                 return false;
             }
             let is_long = long.is_some();
-            match long.map(|query| self.start_query(query, proof, answers.lookups())) {
+            match long.map(|(query, line)| self.start_query(query, line, proof, answers.lookups())) {
                 Some(Some(Ended::Answered { query, answer: Ok(answer), .. })) => {
                     ready = Some((query, answer));
                     continue;
@@ -83,7 +83,7 @@ impl Replica {
             && self.reads.set_aside(matches!(proof, Proof::NextCommits), is_long);
         if is_aside {
             self.blocks_are_loaded();
-            self.attempts = Default::default();
+            *self.attempts.of_read(ReadLine::Independent) = Default::default();
         }
         is_aside
     }
@@ -131,7 +131,7 @@ impl Replica {
     fn serve_short(
         &mut self,
         mut ready: Ready,
-        long: &mut Option<Query>,
+        long: &mut Option<(Query, ReadLine)>,
         proof: Proof,
         answers: &mut Answers,
     ) -> bool {
@@ -140,15 +140,16 @@ impl Replica {
         let arena_bytes_max =
             if reads.has_both_lines() { usize::MAX } else { answers.arena_bytes() + SERVED_BYTES_MAX };
         let mut answer = |answers: &mut Answers, to: ReplyTo, query: &[u8]| {
-            let place = answers.next();
+            let (place, line) = (answers.next(), ReadLine::of(proof, to));
             match ready.take().filter(|(asked, _)| asked[..] == *query) {
                 Some((_, Some(_))) => answers.push_read(to, reply),
                 Some((_, None)) => answers.fail(to, Outcome::Failed),
                 None if answers.refuses_unasked(to) => {}
                 None if answers.are_full() || answers.arena_bytes() >= arena_bytes_max => return None,
-                None => match answers.ask(to, attempts, |out| machine.query(query, false, out)) {
+                None => match answers.ask(to, attempts.of_read(line), |out| machine.query(query, false, out))
+                {
                     Ran::NeedsTask => {
-                        *long = Some(Query::from_slice(query));
+                        *long = Some((Query::from_slice(query), line));
                         return None;
                     }
                     Ran::NeedsBlocks => {
@@ -180,11 +181,17 @@ impl Replica {
         all
     }
 
-    fn start_query(&mut self, query: Query, proof: Proof, lookups: &Lookups) -> Option<Ended> {
+    fn start_query(
+        &mut self,
+        query: Query,
+        line: ReadLine,
+        proof: Proof,
+        lookups: &Lookups,
+    ) -> Option<Ended> {
         self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
             worker.reply.clear();
             let ask = || worker.machine.query(&query, true, &mut worker.reply);
-            let answer = lookups.attempt(&mut worker.attempts, WALK_BLOCKS, ask);
+            let answer = lookups.attempt(worker.attempts.of_read(line), WALK_BLOCKS, ask);
             Ended::Answered { query, proof, answer }
         })
     }

@@ -9,12 +9,50 @@ use snapshot::{Attempts, Lookups, NotYet, PausedLook};
 use super::machine::Machine;
 use crate::app::{Decided, Ran};
 use crate::base::health::Doing;
+use crate::request::ReplyTo;
 use crate::shard::groups::leader::Warmth;
+
+/// How often the next request of each kind has missed blocks. With one count for all, the requests that pass a large one would reset
+/// its count, and it would never end.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NextAttempts {
+    pub(super) entry: Attempts,
+    pub(super) decision: Attempts,
+    reads: [Attempts; 3],
+}
+
+/// The line in which a read waits.
+#[derive(Clone, Copy)]
+pub(super) enum ReadLine {
+    Independent,
+    Ordered,
+    Deferred,
+}
+
+impl ReadLine {
+    #[inline]
+    pub(super) fn of(proof: Proof, to: ReplyTo) -> ReadLine {
+        match proof {
+            Proof::Before(_) => ReadLine::Deferred,
+            _ if to.is_independent() || runtime::mutant!("read.passing_resets_attempts") => {
+                ReadLine::Independent
+            }
+            _ => ReadLine::Ordered,
+        }
+    }
+}
+
+impl NextAttempts {
+    #[inline]
+    pub(super) fn of_read(&mut self, line: ReadLine) -> &mut Attempts {
+        &mut self.reads[line as usize]
+    }
+}
 
 /// What a task takes along from its replica, and brings back.
 pub(crate) struct Worker {
     pub(crate) machine: Machine,
-    pub(crate) attempts: Attempts,
+    pub(crate) attempts: NextAttempts,
     /// The machine's answer.
     pub(crate) reply: Vec<u8>,
 }
