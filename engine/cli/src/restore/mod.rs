@@ -263,7 +263,7 @@ fn restore(
         let counting = if after < content.keys { content.bytes / COUNTED_BYTES_PER_SECOND } else { 0 };
         if written_at.elapsed() >= COUNT_WAIT + Duration::from_secs(counting) {
             let (after, keys) = (grouped(after), grouped(content.keys));
-            let why = "somebody else writes there";
+            let why = "somebody else writes there, or its maxmemory evicts keys";
             return Err(Failure::failed(format!("the target has {after} keys, the backup {keys}: {why}")));
         }
         thread::sleep(COUNT_INTERVAL);
