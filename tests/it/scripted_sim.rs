@@ -1136,6 +1136,16 @@ fn a_large_transaction_is_weighed_by_all_replicas() {
 }
 
 #[test]
+fn cold_keys_are_evicted() {
+    on_many_seeds(cold_scripts::cold_keys_are_evicted);
+}
+
+#[test]
+fn passing_reads_starve_no_request() {
+    on_many_seeds(cold_scripts::passing_reads_starve_no_request);
+}
+
+#[test]
 fn maxmemory_holds_after_a_start() {
     on_many_seeds(cold_scripts::maxmemory_holds_after_a_start);
 }

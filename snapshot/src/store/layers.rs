@@ -375,6 +375,17 @@ impl Store {
         }
     }
 
+    /// The same for many short walks, which would evict each other's blocks if each read ahead.
+    ///
+    /// # Errors
+    /// As for [`resident_only`](Self::resident_only).
+    pub fn resident_only_at_places<R>(&self, look: impl FnOnce() -> R) -> Result<R, R> {
+        match &self.rows.files {
+            Some(files) => files.lookups.resident_only(1, look),
+            None => Ok(look()),
+        }
+    }
+
     /// The result of `look`, if that misses no block. A miss does not void the look around it.
     pub fn if_resident<R>(&self, look: impl FnOnce() -> R) -> Option<R> {
         let looked = self.resident_only(look).ok();

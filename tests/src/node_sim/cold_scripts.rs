@@ -36,6 +36,12 @@ fn loaded(script: &mut Script) -> u64 {
     script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
 }
 
+/// The size of all keys, as a machine knows it.
+fn dataset_bytes(script: &mut Script, machine: usize) -> u64 {
+    let info = script.ask_at_once(machine, "INFO memory").and_then(|info| info.text()).unwrap_or_default();
+    info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok()).unwrap_or(0)
+}
+
 /// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
 pub fn a_cold_read_holds_up_only_its_connection(mut random: Rng, trace: Trace) {
     let (mut script, nodes, old) = with_cold_keys(&mut random, trace);
@@ -333,13 +339,12 @@ pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Tr
     );
     (0..nodes).for_each(|machine| script.save(machine));
     script.pass(2000 * MS);
-    script.until_done(0, OVERWRITE);
+    let reply = script.ask_at_once(0, OVERWRITE);
+    script.claim(reply == Some(Value::Null), &format!("the script gives {reply:?}"));
     script.pass(2000 * MS);
     for machine in 0..nodes {
-        let info =
-            script.ask_at_once(machine, "INFO memory").and_then(|info| info.text()).unwrap_or_default();
-        let bytes = info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok());
-        script.claim(bytes >= Some(40 * 60_000_u64), &format!("machine {machine} has {bytes:?} bytes"));
+        let bytes = dataset_bytes(&mut script, machine);
+        script.claim(bytes >= 40 * 60_000, &format!("machine {machine} has {bytes} bytes"));
     }
     for lines in [&["MSET k0 a k1 b k2 c k3 d"][..], &["MULTI", "TOUCH k0 k1 k2 k3", "EXEC"]] {
         let before = script.ask_at_once(0, "OBJECT FREQ k0");
@@ -348,6 +353,51 @@ pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Tr
         let is_one = matches!(uses, [Some(Value::Integer(old)), Some(Value::Integer(new))] if new == old + 1);
         script.claim(is_one, &format!("{lines:?} has left the frequencies {uses:?}"));
     }
+    script.end();
+}
+
+/// All keys are cold, and far above a new `maxmemory`. An idle leader evicts them by each policy.
+pub fn cold_keys_are_evicted(mut random: Rng, trace: Trace) {
+    let (mut script, ..) =
+        with_cold_keys_and(&mut random, trace, |profile| profile.mapped_bytes_max = 400 << 10);
+    for (round, policy) in
+        ["allkeys-lru", "allkeys-random", "volatile-lfu", "volatile-ttl"].into_iter().enumerate()
+    {
+        script.until_done(0, "CONFIG SET maxmemory 0");
+        let mut set = |key| {
+            let value = String::from_iter((0..9000).map(|_| random.alphanumeric()));
+            format!("SET {round}.{key} {value} EX 9999")
+        };
+        write_all(&mut script, &Vec::from_iter((0..100).map(&mut set)));
+        script.save(0);
+        script.pass(2000 * MS);
+        script.until_done(0, &format!("CONFIG SET maxmemory 400k maxmemory-policy {policy}"));
+        let until_us = script.now_us() + 15_000 * MS;
+        while dataset_bytes(&mut script, 0) > 400_000 && script.now_us() < until_us {
+            script.pass(500 * MS);
+        }
+        let bytes = dataset_bytes(&mut script, 0);
+        script.claim((300_000..=400_000).contains(&bytes), &format!("{policy} has left {bytes} bytes"));
+    }
+    script.end();
+}
+
+/// The cache keeps no block beyond its round, and a read that follows its write needs two rounds. It ends although other reads pass it.
+pub fn passing_reads_starve_no_request(mut random: Rng, trace: Trace) {
+    let (mut script, _, value) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 1);
+    write_all(&mut script, &Vec::from_iter((0..20).map(|field| format!("HSET h {field} {value}"))));
+    script.save(0);
+    script.pass(2000 * MS);
+    script.put(0, "hot", "1");
+    script.send(0, &["SET other 1", "HGET h 10"].map(String::from));
+    let until_us = script.now_us() + 1500 * MS;
+    while script.world.caller.replies.len() < 2 && script.now_us() < until_us {
+        script.send_aside(0, "GET hot");
+        script.pass(MS / 2);
+    }
+    let is_answered = script.world.caller.replies.get(1) == Some(&bulk(&value));
+    script.claim(is_answered, "the cold read is not answered beside the hot ones");
+    script.replies(2);
     script.end();
 }
 

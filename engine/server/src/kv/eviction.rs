@@ -6,7 +6,7 @@ use redis::cross_group::TransactionId;
 use redis::events::Class;
 use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
-use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage, Value};
+use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage};
 
 use super::counting::Weight;
 use super::hash::Position;
@@ -27,6 +27,10 @@ const SPARSE: u64 = 16;
 
 /// The wait before a leader that found no key to evict tries again.
 const RETRY_MS: u64 = 50;
+
+/// After this many samples in a row that have only missed blocks, the shard reads a small one itself. The cache may be too small for it.
+const COLD_SAMPLES_MAX: u32 = 256;
+const STARVED_SAMPLE_KEYS: u64 = 64;
 
 /// The groups compare their victims while the data is within this part of the limit. Far above it, none waits for another.
 const NEAR_PARTS: u64 = 8;
@@ -53,13 +57,16 @@ pub(super) struct Eviction {
     hands: [Cell<u64>; DATABASES as usize],
     deadline_hand: Cell<u64>,
     retry_at_ms: Cell<u64>,
+    /// The samples in a row that have only missed blocks, and the earliest time of the next.
+    cold_samples: Cell<u32>,
+    loaded_at_ms: Cell<u64>,
     pub(super) victims: Cell<Victims>,
     /// Writes since the last eviction.
     pub(super) writes: u64,
     pub(super) total: u64,
 }
 
-type Candidate<'k> = (Position, &'k [u8], Value<'k>);
+type Candidate<'k> = (Position, &'k [u8], Weight);
 
 impl Eviction {
     /// Starts or stops recording the use of keys, as the policy requires.
@@ -104,9 +111,8 @@ impl Kv {
     /// The policy, if this group must evict. That falls to the groups with the coldest keys, and in a hurry to those above their shares.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
         let Tuning { settings, now_ms, .. } = &self.tuning;
-        let policy = settings
-            .policy
-            .filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= self.eviction.retry_at_ms.get())?;
+        let ready_ms = || self.eviction.retry_at_ms.get().max(self.eviction.loaded_at_ms.get());
+        let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= ready_ms())?;
         let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
         let is_its_turn = if self.tuning.eviction_bar > 0
             && self.tuning.excess_bytes() <= settings.dataset_bytes_max / NEAR_PARTS
@@ -131,19 +137,18 @@ impl Kv {
             return;
         }
         // Keys that the policy cannot tell apart go from the groups where they stand densest.
-        let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
-        let density = share(eligible, 1 << 32, self.slots().len() as u64);
-        let mut all =
-            Vec::from_iter(self.sample(policy, JUDGED_KEYS).into_iter().map(|(position, _, value)| {
-                match (self.usage_at(position), value.expires) {
-                    (Usage::Idle(ms), _) => ms,
-                    (Usage::Frequency(count), _) => density >> count.min(16),
-                    (Usage::Unknown, Some(at)) if policy.order == Order::Deadline => {
-                        u64::MAX - at.get().saturating_sub(self.databases.ahead_ms)
-                    }
-                    (Usage::Unknown, _) => density,
+        let density = share(self.eligible_keys(policy), 1 << 32, self.slots().len() as u64);
+        let (Ok(sample) | Err(sample)) = self.resident_sample(policy, JUDGED_KEYS);
+        let mut all = Vec::from_iter(sample.into_iter().map(|(position, _, weight)| {
+            match (self.usage_at(position), weight.expires) {
+                (Usage::Idle(ms), _) => ms,
+                (Usage::Frequency(count), _) => density >> count.min(16),
+                (Usage::Unknown, Some(at)) if policy.order == Order::Deadline => {
+                    u64::MAX - at.get().saturating_sub(self.databases.ahead_ms)
                 }
-            }));
+                (Usage::Unknown, _) => density,
+            }
+        }));
         all.sort_unstable();
         let coldness = all.iter().rev().nth(all.len() / settings.samples.max(2)).copied().unwrap_or(0);
         let bar = coldness.saturating_sub(if policy.order == Order::Deadline {
@@ -172,7 +177,7 @@ impl Kv {
         let count = share(self.len() as u64, wanted_bytes, self.counts.bytes());
         let count = count.clamp(SAMPLED_MIN, (KEYS_MIN + 2 * self.eviction.writes).min(KEYS_MAX));
         let each = self.eviction.usages(|_| self.tuning.settings.samples as u64).unwrap_or(1);
-        let mut sample = self.sample(policy, count * each);
+        let mut sample = self.sample_unless_cold(policy, count * each)?;
         let count = count.min((sample.len() as u64).div_ceil(each));
         sample.sort_by_cached_key(|(position, ..)| match self.usage_at(*position) {
             Usage::Idle(ms) => u64::MAX - ms,
@@ -181,9 +186,9 @@ impl Kv {
             Usage::Unknown => 0,
         });
         let (mut keys, mut key_bytes) = (Vec::new(), 0);
-        for (position, key, value) in sample {
+        for (position, key, weight) in sample {
             keys.extend(self.databases.of(position).map(|db| [&[db], key].concat()));
-            wanted_bytes = wanted_bytes.saturating_sub(Weight::of(key, value).bytes);
+            wanted_bytes = wanted_bytes.saturating_sub(weight.bytes);
             key_bytes += key.len();
             if wanted_bytes == 0 || keys.len() as u64 == count || key_bytes > KEY_BYTES_MAX {
                 break;
@@ -213,13 +218,42 @@ impl Kv {
         self.eviction.usages(|usages| usages.of(position, &self.tuning)).unwrap_or(Usage::Unknown)
     }
 
+    /// A sample, as far as its blocks are resident. `None`: its first blocks must be loaded.
+    fn sample_unless_cold(&self, policy: Policy, count: u64) -> Option<Vec<Candidate<'_>>> {
+        let cold_samples = self.eviction.cold_samples.take();
+        match self.resident_sample(policy, count) {
+            Err(sample) if sample.is_empty() => {
+                self.eviction.cold_samples.set(cold_samples.saturating_add(1));
+                self.eviction.loaded_at_ms.set(self.tuning.now_ms + 1);
+                let read = || self.store.waiting(|| self.sample(policy, count.min(STARVED_SAMPLE_KEYS)));
+                (cold_samples >= COLD_SAMPLES_MAX).then(read)
+            }
+            Ok(sample) | Err(sample) => Some(sample),
+        }
+    }
+
+    /// `Err`: it has missed blocks, which the node loads for the next sample.
+    fn resident_sample(&self, policy: Policy, count: u64) -> Result<Vec<Candidate<'_>>, Vec<Candidate<'_>>> {
+        match self.samples_by_deadline(policy) {
+            true => self.store.resident_only_at_places(|| self.sample(policy, count)),
+            false => self.store.resident_only(|| self.sample(policy, count)),
+        }
+    }
+
+    fn eligible_keys(&self, policy: Policy) -> u64 {
+        if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 }
+    }
+
+    fn samples_by_deadline(&self, policy: Policy) -> bool {
+        policy.order == Order::Deadline || self.eligible_keys(policy) * SPARSE < self.len() as u64
+    }
+
     /// Samples about `count` evictable keys. Keys are ordered by hash, so neighbours are a random sample.
     fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
-        let may_go = |(position, _, value): &Candidate<'_>| {
-            (!policy.is_volatile || value.expires.is_some()) && !self.is_hidden(*position)
+        let may_go = |(position, _, weight): &Candidate<'_>| {
+            (!policy.is_volatile || weight.expires.is_some()) && !self.is_hidden(*position)
         };
-        let eligible = if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 };
-        if policy.order == Order::Deadline || eligible * SPARSE < self.len() as u64 {
+        if self.samples_by_deadline(policy) {
             // The sample starts at the earliest deadline, unless a recent sample found no key there.
             let was_in_vain = self.tuning.now_ms
                 < self.eviction.retry_at_ms.get().saturating_add(10 * RETRY_MS)
@@ -227,13 +261,18 @@ impl Kv {
             if policy.order == Order::Deadline && !was_in_vain {
                 self.eviction.deadline_hand.set(0);
             }
+            let from = self.eviction.deadline_hand.get();
             let deadlines =
                 self.go_round(&self.eviction.deadline_hand, self.databases.first_due..Position::END, count);
             let positions = deadlines.into_iter().filter_map(|(_, of, _)| Some(Position::from_saved(of)?.0));
-            let keys = positions
-                .flat_map(|at| self.values_from(at).take_while(move |found| found.0 == at))
-                .filter(may_go);
-            return self.store.resident_only(|| keys.collect()).unwrap_or_else(|some| some);
+            let keys = positions.flat_map(|at| self.briefs_from(at).take_while(move |found| found.0 == at));
+            let weighed =
+                keys.filter_map(|(at, key, brief)| Some((at, key, self.weight_of(at, key, brief)?)));
+            let sample = Vec::from_iter(weighed.filter(may_go));
+            if sample.is_empty() && self.store.drops_result() {
+                self.eviction.deadline_hand.set(from); // the blocks of these keys are loaded next
+            }
+            return sample;
         }
         let of_databases = self.counts.by_database().flat_map(|of| {
             let slots = self.visible_slots();
@@ -242,7 +281,7 @@ impl Kv {
             self.go_round(
                 &self.eviction.hands[usize::from(of.database)],
                 start..end,
-                share(count, of.keys, eligible),
+                share(count, of.keys, self.eligible_keys(policy)),
             )
         });
         of_databases.filter(may_go).collect()
@@ -255,10 +294,12 @@ impl Kv {
         let mut found = Vec::new();
         for half in [at..range.end, range.start..at] {
             let left = usize::try_from(count).unwrap_or(usize::MAX) - found.len();
-            let walk = || {
-                found.extend(self.values_from(half.start).take_while(|entry| entry.0 < half.end).take(left))
-            };
-            if left == 0 || self.store.resident_only(walk).is_err() {
+            if left == 0 {
+                break;
+            }
+            let entries = self.values_from(half.start).take_while(|entry| entry.0 < half.end).take(left);
+            found.extend(entries.map(|(position, key, value)| (position, key, Weight::of(key, value))));
+            if self.store.drops_result() {
                 break;
             }
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raft::{GroupId, Time};
 
-use super::Groups;
 use super::group::Group;
+use super::{Groups, Output};
 use crate::app::{Ahead, Dataset};
 use crate::base::wire::{Note, Share};
 use crate::shard::peers::Peers;
@@ -19,9 +19,8 @@ impl Groups {
     /// Sends the shares of this shard's leaders, and publishes the highest bar. A leader that cannot evict sets none.
     pub(in crate::shard) fn post_shares(&mut self, turn: &Turn, peers: &mut Peers, can_evict: bool) {
         let mut own = Vec::new();
-        for number in
-            self.numbers().filter(|_| turn.has_dataset_limit && self.table.groups().nth(2).is_some())
-        {
+        let has_shares = turn.has_dataset_limit && self.table.groups().nth(2).is_some();
+        for number in self.numbers().filter(|_| has_shares) {
             let replica = &self.replicas[number];
             if replica.raft().is_leader() && replica.group().0 > 0 && !replica.is_busy() {
                 replica.machine().inspect(|machine| machine.look_ahead(Ahead::Victims));
@@ -33,6 +32,7 @@ impl Groups {
                     slots,
                     eviction_bar: if can_evict { eviction_bar } else { 0 },
                 });
+                self.load_sample(turn, number);
             }
         }
         for link in 0..peers.len() {
@@ -47,6 +47,17 @@ impl Groups {
         let bars =
             self.shares.values().filter(|(_, until)| turn.now < *until).map(|(share, _)| share.eviction_bar);
         turn.directory.shard(turn.shard).dataset.set_eviction_bar(bars.max().unwrap_or(0));
+    }
+
+    /// Has the blocks loaded that a leader has missed in its sample of keys to evict. No request waits for them, so nothing else would.
+    #[inline]
+    pub(super) fn load_sample(&mut self, turn: &Turn, number: usize) {
+        if turn.has_dataset_limit
+            && turn.answers.lookups().wanted_bytes() > 0
+            && !runtime::mutant!("evict.sample_is_not_loaded")
+        {
+            self.outputs.push_back(Output::NeedsBlocks(number));
+        }
     }
 
     pub(in crate::shard) fn hear_shares(&mut self, now: Time, shares: Vec<Share>) {

@@ -78,5 +78,8 @@ impl<D: Disk> Intake<'_, D> {
         if let Some(command) = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, iter::once(None))) {
             self.offer_one((&replica.time_head(self.turn.now), &command));
         }
+        if unix_ms.is_some() {
+            self.groups.load_sample(self.turn, number);
+        }
     }
 }
