@@ -301,6 +301,7 @@ impl BlockCache {
 
     /// A round was read and verified. The blocks that are kept are resident now.
     pub fn loaded(&self, loads: &[Load]) {
+        self.lookups.count_load();
         // Room is made first, or two requests that need much would evict each other's round for ever.
         if let bytes @ 1.. = loads.iter().filter(|load| load.is_kept).map(Load::bytes).sum() {
             self.make_room(bytes);

@@ -70,6 +70,8 @@ struct Inner {
     /// Blocks for the next round, some more than once, and their bytes.
     wanted: RefCell<Vec<(Weak<OpenFile>, usize)>>,
     wanted_bytes: Cell<u64>,
+    /// The loads of blocks that have ended.
+    loads: Cell<u64>,
     damage: RefCell<Option<SnapshotError>>,
     readers: OnceCell<Arc<Readers>>,
 }
@@ -270,6 +272,14 @@ impl Lookups {
     pub(super) fn take_wanted(&self) -> Vec<(Weak<OpenFile>, usize)> {
         self.0.wanted_bytes.set(0);
         self.0.wanted.take()
+    }
+
+    pub(crate) fn loads(&self) -> u64 {
+        self.0.loads.get()
+    }
+
+    pub(super) fn count_load(&self) {
+        self.0.loads.update(|loads| loads + 1);
     }
 
     /// A file is damaged; the shard ends at the end of the turn.

@@ -411,6 +411,16 @@ impl Store {
         self.rows.files.as_ref().is_some_and(|files| files.lookups.drops_result())
     }
 
+    /// How often the look under way has missed a block.
+    pub fn misses(&self) -> u64 {
+        self.rows.files.as_ref().map_or(0, |files| files.lookups.misses())
+    }
+
+    /// The number of loads of blocks that its shard has finished. A look that has missed blocks may find them once that has changed.
+    pub fn loads(&self) -> u64 {
+        self.rows.files.as_ref().map_or(0, |files| files.lookups.loads())
+    }
+
     /// Whether no read misses a block.
     pub fn is_resident(&self) -> bool {
         self.rows.files.as_ref().is_none_or(|files| files.is_resident())

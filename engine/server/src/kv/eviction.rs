@@ -6,12 +6,12 @@ use redis::cross_group::TransactionId;
 use redis::events::Class;
 use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
-use redis::{Command, DATABASES, Keyspace, List, SLOT_COUNT, Usage};
+use redis::{Command, Keyspace, List, SLOT_COUNT, Usage};
 
-use super::counting::Weight;
 use super::hash::Position;
 use super::machine::Kv;
 use super::moving::steps::{FINER_STEPS, Move};
+use super::sampling::Sampling;
 use super::usage::Usages;
 
 /// One eviction removes up to this many keys, plus two per write since the last one, to keep up with any load.
@@ -21,16 +21,6 @@ const KEY_BYTES_MAX: usize = 4 << 20;
 
 /// The fewest keys in a sample for each unit of `maxmemory-samples`.
 const SAMPLED_MIN: u64 = 4;
-
-/// Keys with a deadline are sampled from all keys if at least one key in this many has a deadline.
-const SPARSE: u64 = 16;
-
-/// The wait before a leader that found no key to evict tries again.
-const RETRY_MS: u64 = 50;
-
-/// After this many samples in a row that have only missed blocks, the shard reads a small one itself. The cache may be too small for it.
-const COLD_SAMPLES_MAX: u32 = 256;
-const STARVED_SAMPLE_KEYS: u64 = 64;
 
 /// The groups compare their victims while the data is within this part of the limit. Far above it, none waits for another.
 const NEAR_PARTS: u64 = 8;
@@ -53,20 +43,12 @@ pub(super) struct Victims {
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
     usages: Option<Box<RefCell<Usages>>>,
-    /// The cursors at which the next sample begins: in each database, and among the deadlines.
-    hands: [Cell<u64>; DATABASES as usize],
-    deadline_hand: Cell<u64>,
-    retry_at_ms: Cell<u64>,
-    /// The samples in a row that have only missed blocks, and the earliest time of the next.
-    cold_samples: Cell<u32>,
-    loaded_at_ms: Cell<u64>,
+    pub(super) sampling: Sampling,
     pub(super) victims: Cell<Victims>,
     /// Writes since the last eviction.
     pub(super) writes: u64,
     pub(super) total: u64,
 }
-
-type Candidate<'k> = (Position, &'k [u8], Weight);
 
 impl Eviction {
     /// Starts or stops recording the use of keys, as the policy requires.
@@ -82,6 +64,7 @@ impl Eviction {
     pub(super) fn lend(&self, partitions: &std::ops::Range<usize>) -> Eviction {
         Eviction {
             usages: self.usages(|usages| Box::new(RefCell::new(usages.lend(partitions)))),
+            sampling: Sampling::lend(),
             ..Eviction::default()
         }
     }
@@ -89,6 +72,7 @@ impl Eviction {
     pub(super) fn take_back(&mut self, lent: &Eviction, partitions: &std::ops::Range<usize>) {
         self.usages(|own| lent.usages(|lent| own.swap(lent, partitions)));
         self.writes += lent.writes;
+        self.sampling.take_back(&lent.sampling);
     }
 
     pub(super) fn forget_all(&mut self, tuning: &Tuning) {
@@ -103,16 +87,16 @@ impl Eviction {
     }
 }
 
-fn share(of: u64, part: u64, whole: u64) -> u64 {
+/// The part `part / whole` of a number, rounded up.
+pub(super) fn share(of: u64, part: u64, whole: u64) -> u64 {
     (u128::from(of) * u128::from(part)).div_ceil(whole.max(1).into()).try_into().unwrap_or(u64::MAX)
 }
 
 impl Kv {
     /// The policy, if this group must evict. That falls to the groups with the coldest keys, and in a hurry to those above their shares.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
-        let Tuning { settings, now_ms, .. } = &self.tuning;
-        let ready_ms = || self.eviction.retry_at_ms.get().max(self.eviction.loaded_at_ms.get());
-        let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0 && *now_ms >= ready_ms())?;
+        let settings = &self.tuning.settings;
+        let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0 && self.may_sample())?;
         let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
         let is_its_turn = if self.tuning.eviction_bar > 0
             && self.tuning.excess_bytes() <= settings.dataset_bytes_max / NEAR_PARTS
@@ -195,7 +179,7 @@ impl Kv {
             }
         }
         if keys.is_empty() {
-            self.eviction.retry_at_ms.set(self.tuning.now_ms + RETRY_MS);
+            self.eviction.sampling.note_in_vain(self.tuning.now_ms);
             return None;
         }
         let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
@@ -218,95 +202,6 @@ impl Kv {
         self.eviction.usages(|usages| usages.of(position, &self.tuning)).unwrap_or(Usage::Unknown)
     }
 
-    /// A sample, as far as its blocks are resident. `None`: its first blocks must be loaded.
-    fn sample_unless_cold(&self, policy: Policy, count: u64) -> Option<Vec<Candidate<'_>>> {
-        let cold_samples = self.eviction.cold_samples.take();
-        match self.resident_sample(policy, count) {
-            Err(sample) if sample.is_empty() => {
-                self.eviction.cold_samples.set(cold_samples.saturating_add(1));
-                self.eviction.loaded_at_ms.set(self.tuning.now_ms + 1);
-                let read = || self.store.waiting(|| self.sample(policy, count.min(STARVED_SAMPLE_KEYS)));
-                (cold_samples >= COLD_SAMPLES_MAX).then(read)
-            }
-            Ok(sample) | Err(sample) => Some(sample),
-        }
-    }
-
-    /// `Err`: it has missed blocks, which the node loads for the next sample.
-    fn resident_sample(&self, policy: Policy, count: u64) -> Result<Vec<Candidate<'_>>, Vec<Candidate<'_>>> {
-        match self.samples_by_deadline(policy) {
-            true => self.store.resident_only_at_places(|| self.sample(policy, count)),
-            false => self.store.resident_only(|| self.sample(policy, count)),
-        }
-    }
-
-    fn eligible_keys(&self, policy: Policy) -> u64 {
-        if policy.is_volatile { self.counts.expiring() } else { self.len() as u64 }
-    }
-
-    fn samples_by_deadline(&self, policy: Policy) -> bool {
-        policy.order == Order::Deadline || self.eligible_keys(policy) * SPARSE < self.len() as u64
-    }
-
-    /// Samples about `count` evictable keys. Keys are ordered by hash, so neighbours are a random sample.
-    fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
-        let may_go = |(position, _, weight): &Candidate<'_>| {
-            (!policy.is_volatile || weight.expires.is_some()) && !self.is_hidden(*position)
-        };
-        if self.samples_by_deadline(policy) {
-            // The sample starts at the earliest deadline, unless a recent sample found no key there.
-            let was_in_vain = self.tuning.now_ms
-                < self.eviction.retry_at_ms.get().saturating_add(10 * RETRY_MS)
-                && self.eviction.retry_at_ms.get() > 0;
-            if policy.order == Order::Deadline && !was_in_vain {
-                self.eviction.deadline_hand.set(0);
-            }
-            let from = self.eviction.deadline_hand.get();
-            let deadlines =
-                self.go_round(&self.eviction.deadline_hand, self.databases.first_due..Position::END, count);
-            let positions = deadlines.into_iter().filter_map(|(_, of, _)| Some(Position::from_saved(of)?.0));
-            let keys = positions.flat_map(|at| self.briefs_from(at).take_while(move |found| found.0 == at));
-            let weighed =
-                keys.filter_map(|(at, key, brief)| Some((at, key, self.weight_of(at, key, brief)?)));
-            let sample = Vec::from_iter(weighed.filter(may_go));
-            if sample.is_empty() && self.store.drops_result() {
-                self.eviction.deadline_hand.set(from); // the blocks of these keys are loaded next
-            }
-            return sample;
-        }
-        let of_databases = self.counts.by_database().flat_map(|of| {
-            let slots = self.visible_slots();
-            let [start, end] = [slots.start, slots.end]
-                .map(|slot| Position::slot_start(slot).within(self.databases.space(of.database)));
-            self.go_round(
-                &self.eviction.hands[usize::from(of.database)],
-                start..end,
-                share(count, of.keys, self.eligible_keys(policy)),
-            )
-        });
-        of_databases.filter(may_go).collect()
-    }
-
-    /// The next `count` entries of a range from the cursor `hand`, which wraps around. Stops at a missing block.
-    fn go_round(&self, hand: &Cell<u64>, range: std::ops::Range<Position>, count: u64) -> Vec<Candidate<'_>> {
-        let at =
-            Some(Position::from_cursor(hand.get())).filter(|at| range.contains(at)).unwrap_or(range.start);
-        let mut found = Vec::new();
-        for half in [at..range.end, range.start..at] {
-            let left = usize::try_from(count).unwrap_or(usize::MAX) - found.len();
-            if left == 0 {
-                break;
-            }
-            let entries = self.values_from(half.start).take_while(|entry| entry.0 < half.end).take(left);
-            found.extend(entries.map(|(position, key, value)| (position, key, Weight::of(key, value))));
-            if self.store.drops_result() {
-                break;
-            }
-        }
-        hand.set(found.last().map_or(at, |last| last.0.next()).cursor());
-        found
-    }
-
     pub(super) fn evict(&mut self, keys: &List<'_>, is_volatile: bool) {
         self.eviction.writes = 0;
         for (db, key) in keys.in_databases() {
@@ -322,6 +217,7 @@ impl Kv {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv::counting::Weight;
     use crate::kv::tests::fixture::FakeCluster;
 
     /// Runs commands 10 ms apart, and gives the group the tuning that its node would.
@@ -357,6 +253,18 @@ mod tests {
             assert_eq!(run(cluster, "EXISTS a b"), ":2\r\n", "{policy}");
             assert!((9_900..=10_000).contains(&cluster.groups[0].counts.bytes()), "{policy}");
         }
+    }
+
+    #[test]
+    fn a_deadline_before_those_of_evicted_keys_goes_first() {
+        let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
+        run(cluster, "CONFIG SET maxmemory 10k maxmemory-policy volatile-ttl");
+        (0..500).for_each(|key| drop(run(cluster, &format!("SET {key} v EX {}", 1000 + key))));
+        run(cluster, "SET early v EX 900; SET a v EX 9000; SET b v EX 9000; SET c v EX 9000; GET a");
+        assert_eq!(
+            ["early", "0", "499"].map(|key| run(cluster, &format!("EXISTS {key}")) == ":1\r\n"),
+            [false, false, true]
+        );
     }
 
     #[test]

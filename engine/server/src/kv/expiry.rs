@@ -78,6 +78,7 @@ impl Kv {
             let deadline = Position::deadline(after.get(), position);
             self.store.put(&map_key(deadline, &of), (&head(Type::String, None), b""), |_| ());
             self.databases.note_due(deadline);
+            self.eviction.sampling.note_deadline(deadline);
         }
     }
 

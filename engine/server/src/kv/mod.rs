@@ -28,6 +28,7 @@ mod pruning;
 mod released;
 pub(crate) mod removals;
 pub(crate) mod round;
+mod sampling;
 pub mod saved;
 mod share;
 mod stages;

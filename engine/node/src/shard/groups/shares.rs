@@ -54,6 +54,7 @@ impl Groups {
     pub(super) fn load_sample(&mut self, turn: &Turn, number: usize) {
         if turn.has_dataset_limit
             && turn.answers.lookups().wanted_bytes() > 0
+            && !self.replicas[number].needs_blocks()
             && !runtime::mutant!("evict.sample_is_not_loaded")
         {
             self.outputs.push_back(Output::NeedsBlocks(number));
