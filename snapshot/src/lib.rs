@@ -52,6 +52,7 @@ pub use compaction::step::{Step, Stepped, Terms};
 pub use error::SnapshotError;
 pub use file::block::{Block, Item};
 pub use file::builder::{BuildSpec, Builder, Finished, ItemError, Room};
+pub use file::hash::is_same;
 pub use file::key_blocks::Brief;
 pub use file::layout::Summary;
 pub use file::reader::{CheckPass, FileReader, SortedFile};

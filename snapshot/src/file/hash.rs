@@ -50,6 +50,20 @@ pub(crate) fn prefix(key: &[u8]) -> u64 {
     }
 }
 
+/// Compares keys. Those of the usual lengths need no call.
+#[inline(always)]
+pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+    fn ends<const N: usize>(key: &[u8]) -> Option<([u8; N], [u8; N])> {
+        Some((*key.first_chunk()?, *key.last_chunk()?))
+    }
+    one.len() == other.len()
+        && match one.len() {
+            8..=16 => ends::<8>(one) == ends(other),
+            17..=32 => ends::<16>(one) == ends(other),
+            _ => one == other,
+        }
+}
+
 /// As `one.cmp(other)`: mostly the first eight bytes tell, and nothing is called.
 #[inline]
 pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {

@@ -1,6 +1,5 @@
 //! A key and its value in one piece of memory: a lookup that has found the key has the value, and a new key allocates once.
 
-use std::hint::black_box;
 use std::ops::Range;
 
 use crate::format::file::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -151,9 +150,11 @@ impl Item {
     }
 
     /// Has the first of it brought into the processor's caches.
+    #[inline]
     pub(super) fn touch(&self) {
-        let at = |offset| self.bytes.get(offset).copied();
-        black_box((at(0), at(64), at(128)));
+        for offset in [0, 64, 128, 192] {
+            runtime::prefetch(&self.bytes[offset.min(self.bytes.len() - 1)]);
+        }
     }
 }
 

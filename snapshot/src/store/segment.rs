@@ -2,13 +2,12 @@
 //!
 //! A hash table of the items themselves is half empty after each split, and takes twice the memory.
 
-use std::hint::black_box;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU16;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::item::Item;
-use crate::file::hash::prefix;
+use crate::file::hash::{is_same, prefix};
 
 /// What an item takes beside its key and value, about: head, slot, index, and what an allocation leaves unused.
 pub(super) const ITEM_BYTES: u64 = 48;
@@ -73,20 +72,6 @@ fn slot_of(entry: u32) -> u16 {
 
 fn bytes_of(item: &Item) -> u64 {
     ITEM_BYTES + item.len() as u64
-}
-
-/// Compares keys. Those of the usual lengths need no call.
-#[inline(always)]
-fn is_same(one: &[u8], other: &[u8]) -> bool {
-    fn ends<const N: usize>(key: &[u8]) -> Option<([u8; N], [u8; N])> {
-        Some((*key.first_chunk()?, *key.last_chunk()?))
-    }
-    one.len() == other.len()
-        && match one.len() {
-            8..=16 => ends::<8>(one) == ends(other),
-            17..=32 => ends::<16>(one) == ends(other),
-            _ => one == other,
-        }
 }
 
 impl Segment {
@@ -162,10 +147,15 @@ impl Segment {
 
     #[inline(always)]
     fn find(&self, hash: u32, key: &[u8]) -> Option<usize> {
-        self.probe(hash, |slot| is_same(self.item(slot).key(), key)).ok()
+        self.probe(
+            hash,
+            #[inline(always)]
+            |slot| is_same(self.item(slot).key(), key),
+        )
+        .ok()
     }
 
-    #[inline]
+    #[inline(always)] // a call costs as much as the work
     pub(super) fn get(&self, hash: u32, key: &[u8]) -> Option<&Item> {
         self.find(hash, key).map(|at| self.item(slot_of(self.index[at])))
     }
@@ -173,13 +163,13 @@ impl Segment {
     /// Fetches the index entry of a hash into the processor's caches.
     #[inline]
     pub(super) fn touch(&self, hash: u32) {
-        black_box(self.index[self.home(hash)]);
+        runtime::prefetch(&self.index[self.home(hash)]);
     }
 
     /// The slot that most likely has the key with this hash. No item is read.
     #[inline]
-    pub(super) fn guess(&self, hash: u32) -> Option<u16> {
-        self.probe(hash, |_| true).ok().map(|at| slot_of(self.index[at]))
+    pub(super) fn guess(&self, hash: u32) -> Option<&Option<Item>> {
+        self.slots.get(usize::from(slot_of(self.index[self.probe(hash, |_| true).ok()?])))
     }
 
     /// Changes the item of a key, if there is one.

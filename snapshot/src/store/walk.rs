@@ -135,18 +135,25 @@ impl<'a> Cursor<'a> {
                 let next = if descending { changes.next_back() } else { changes.next() };
                 return Ok(next.map(|(key, value)| (&key[..], &value[..])));
             }
-            Cursor::Memtable(items, steps) => {
-                *steps += 1;
-                if steps.is_multiple_of(memtable::TOUCHED_MAX) && !descending {
-                    items.touch();
-                }
-                return Ok(items.next().map(|item| (item.key(), item.value().unwrap_or(DELETED))));
-            }
+            Cursor::Memtable(items, steps) => return Ok(next_in_memory(items, steps, descending)),
             Cursor::Up(items, open) => (items.next(), open),
             Cursor::Down(items, open) => (items.next(), open),
         };
         Ok(item.transpose().map_err(|error| Miss::of(error, open))?.map(|item| (item.key, item.value)))
     }
+}
+
+#[inline(always)] // its result would travel through memory
+fn next_in_memory<'a>(
+    items: &mut memtable::Cursor<'a>,
+    steps: &mut usize,
+    descending: bool,
+) -> Option<Pair<'a>> {
+    *steps += 1;
+    if steps.is_multiple_of(memtable::TOUCHED_MAX) && !descending {
+        items.touch();
+    }
+    items.next().map(|item| (item.key(), item.value().unwrap_or(DELETED)))
 }
 
 struct Layer<'a> {
@@ -260,7 +267,9 @@ impl<'a> Items<'a> {
         let tombstones = tombstones.map(|all| all.filter(|all| all.touch(from, to)));
         let course = Course { last: last.map(<[u8]>::to_vec), way, tombstones };
         let (mut layers, mut misses) = (Vec::new(), Vec::new());
-        for (mut source, index) in sources {
+        for (mut source, index) in
+            sources.filter(|(source, _)| !matches!(source, Source::Memtable(table) if table.is_empty()))
+        {
             let layer = source.seek(first, &course).and_then(|cursor| {
                 let mut layer = Layer { source, index, cursor, next: None };
                 course.advance(&mut layer).map(|()| layer)
@@ -328,7 +337,19 @@ impl<'a> Items<'a> {
 impl<'a> Iterator for Items<'a> {
     type Item = Result<(&'a [u8], &'a [u8]), NotYet>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
+        // One table in memory needs no merging, and misses no block.
+        while let [Layer { cursor: Cursor::Memtable(items, steps), next, .. }] = &mut self.layers[..]
+            && let ([None, None], None, []) = (self.course.tombstones, self.lookups, &self.misses[..])
+        {
+            let (key, value) = (*next)?;
+            *next = next_in_memory(items, steps, self.course.way == Way::Down)
+                .filter(|(key, _)| self.course.reaches(key));
+            if !is_deleted(value) {
+                return Some(Ok((key, value)));
+            }
+        }
         std::iter::from_fn(|| self.next_entry())
             .find(|entry| !entry.is_ok_and(|(_, value)| is_deleted(value)))
     }

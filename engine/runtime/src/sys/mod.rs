@@ -1,5 +1,5 @@
 //! The only unsafe code of the crate: memory that the kernel works on while an operation is in flight, a signal handler,
-//! the handle of a running fiber, an allocator, and system calls that `rustix` lacks.
+//! the handle of a running fiber, an allocator, a prefetch, and system calls that `rustix` lacks.
 //!
 //! [`Uring`] is a safe ring: whoever starts an [`Operation`] gives away all memory and file descriptors it uses, and
 //! gets them back with its completion, never before. `buffer` and `ids` are safe code: they stand here because
@@ -15,6 +15,7 @@ mod ids;
 mod lent;
 mod only_user;
 mod operation;
+mod prefetch;
 mod receive_pool;
 mod sigbus;
 mod tcp_info;
@@ -29,6 +30,7 @@ pub(crate) use lent::{Lent, Pinned};
 pub(crate) use only_user::is_only_user;
 pub(crate) use operation::{Gathered, Operation, Target};
 pub use operation::{MappedBytes, Part};
+pub use prefetch::prefetch;
 pub use receive_pool::ReceivedBuffer;
 pub use sigbus::end_on_sigbus;
 pub(crate) use tcp_info::bytes_acknowledged;

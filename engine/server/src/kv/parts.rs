@@ -100,16 +100,15 @@ impl Parts for Kv {
         self.store.get(&part_key(id, number)).ok()??.strip_prefix(PART_HEAD)
     }
 
+    #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
     fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_> {
         let (first, last) = (part_key(id, from), part_key(id, u64::MAX));
-        let found =
-            self.store.range((Bound::Included(&first), Bound::Included(&last)), false).map_while(Result::ok);
-        Box::new(
-            found
-                .inspect(|(_, value)| pulse::work(STEP_UNITS + units_of(value.len())))
-                .filter_map(|(key, value)| saved_part(key, value))
-                .map(|(_, number, part)| (number, part)),
-        )
+        let mut found = self.store.range((Bound::Included(&first), Bound::Included(&last)), false);
+        Box::new(std::iter::from_fn(move || {
+            let (key, value) = found.next()?.ok()?;
+            pulse::work(STEP_UNITS + units_of(value.len()));
+            Some((u64::from_be_bytes(*key.last_chunk()?), value.strip_prefix(PART_HEAD)?))
+        }))
     }
 
     fn nth_part(&self, id: u64, from: u64, count: usize) -> Option<(u64, &[u8])> {

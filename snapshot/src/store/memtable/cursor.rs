@@ -1,4 +1,4 @@
-//! A walk through all partitions of a memtable. It reads one partition while it stays in the stretch of its first key, and then merges all.
+//! A walk through all partitions of a memtable. It reads one stretch after the other while they follow closely, and then merges all partitions.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,6 +11,9 @@ use super::partition::{Partition, Range};
 use super::{Memtable, PARTITIONS};
 use crate::store::item::Item;
 
+/// A walk looks for its next key in this many stretches, each at the cost of one seek, before it seeks in all partitions.
+const TRIED_STRETCHES: usize = 4;
+
 /// The items from a key on, ascending or descending.
 pub(in crate::store) struct Cursor<'t> {
     descending: bool,
@@ -21,7 +24,7 @@ enum State<'t> {
     /// No other partition has keys for the walk.
     Alone(Range<'t>),
     /// No other partition has keys that begin with `stretch`.
-    InStretch { items: Range<'t>, stretch: SmallVec<[u8; 24]>, all: &'t [Partition] },
+    InStretch { items: Range<'t>, stretch: SmallVec<[u8; 24]>, table: &'t Memtable },
     /// The next item and the further ones of each partition, and their order.
     Merging(Vec<(&'t Item, Range<'t>)>, BinaryHeap<(Rank<'t>, usize)>),
 }
@@ -76,7 +79,7 @@ impl Memtable {
                 let items = of(usize::from(*byte) % PARTITIONS);
                 match key_of(last).is_some_and(|last| last.starts_with(stretch)) {
                     true => State::Alone(items),
-                    false => State::InStretch { items, stretch: SmallVec::from_slice(stretch), all },
+                    false => State::InStretch { items, stretch: SmallVec::from_slice(stretch), table: self },
                 }
             }
         };
@@ -94,12 +97,29 @@ impl<'t> State<'t> {
         State::Merging(nexts, order)
     }
 
+    /// The ascending walk from the stretch `first` on, if that or one of the next has a key.
+    fn in_near_stretch(table: &'t Memtable, first: &[u8]) -> Option<State<'t>> {
+        let mut stretch = SmallVec::from_slice(first);
+        for byte in (*first.last()?..=u8::MAX).take(TRIED_STRETCHES) {
+            *stretch.last_mut()? = byte;
+            table.stretch_of(&stretch).filter(|own| own.len() == first.len())?;
+            let items = seek(&table.partitions[usize::from(byte) % PARTITIONS], Included(&stretch), false);
+            if items.clone().next().is_some_and(|item| item.key().starts_with(&stretch)) {
+                return Some(State::InStretch { items, stretch, table });
+            }
+        }
+        None
+    }
+
     /// The walk beyond all keys that begin with `stretch`.
-    fn beyond(all: &'t [Partition], stretch: &[u8], descending: bool) -> State<'t> {
+    fn beyond(table: &'t Memtable, stretch: &[u8], descending: bool) -> State<'t> {
+        let all = &table.partitions;
         match stretch.iter().rposition(|byte| *byte < u8::MAX) {
             _ if descending => State::merging(all, Excluded(stretch), true),
             Some(at) if !runtime::mutant!("store.walk_ends_with_stretch") => {
-                State::merging(all, Included(&[&stretch[..at], &[stretch[at] + 1]].concat()), false)
+                let first = [&stretch[..at], &[stretch[at] + 1]].concat();
+                State::in_near_stretch(table, &first)
+                    .unwrap_or_else(|| State::merging(all, Included(&first), false))
             }
             _ => State::Alone(Range::default()),
         }
@@ -123,9 +143,9 @@ impl<'t> Iterator for Cursor<'t> {
         loop {
             match &mut self.state {
                 State::Alone(items) => return step(items, self.descending),
-                State::InStretch { items, stretch, all } => match step(items, self.descending) {
+                State::InStretch { items, stretch, table } => match step(items, self.descending) {
                     Some(item) if item.key().starts_with(stretch) => return Some(item),
-                    _ => self.state = State::beyond(all, stretch, self.descending),
+                    _ => self.state = State::beyond(table, stretch, self.descending),
                 },
                 State::Merging(nexts, order) => {
                     let mut first = order.peek_mut()?;

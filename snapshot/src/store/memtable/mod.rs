@@ -164,26 +164,31 @@ impl Memtable {
         if self.is_empty() {
             return;
         }
-        // Where the prefix does not tell, this may be another segment: then nothing is gained.
-        let segment = |spot: &Spot| {
-            let partition = &self.partitions[self.partition_of(&spot.prefix.to_be_bytes())];
-            let at = partition.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
-            if LEAVES_HINTS {
-                self.hint(*spot).store(u32::try_from(at).unwrap_or(0), Relaxed);
+        let (all, mut left) = (&mut spots[..], 0);
+        for start in (0..all.len()).step_by(TOUCHED_MAX) {
+            let (mut segments, mut slots) = ([None; TOUCHED_MAX], [None; TOUCHED_MAX]);
+            for (segment, spot) in segments.iter_mut().zip(&all[start..]) {
+                // Where the prefix does not tell, this may be another segment: then nothing is gained.
+                let partition = &self.partitions[self.partition_of(&spot.prefix.to_be_bytes())];
+                let at = partition.prefixes.partition_point(|start| *start <= spot.prefix).saturating_sub(1);
+                if LEAVES_HINTS {
+                    self.hint(*spot).store(u32::try_from(at).unwrap_or(0), Relaxed);
+                }
+                *segment = partition.segments.get(at).inspect(|segment| segment.touch(spot.hash));
             }
-            Some((partition.segments.get(at)?, spot.hash))
-        };
-        type Few<T> = SmallVec<[Option<T>; TOUCHED_MAX]>;
-        let segments: Few<_> = spots.iter().map(segment).collect();
-        segments.iter().flatten().for_each(|(segment, hash)| segment.touch(*hash));
-        let slots: Few<_> = segments
-            .iter()
-            .map(|of| of.and_then(|(segment, hash)| Some((segment, segment.guess(hash)?))))
-            .collect();
-        let items: Few<_> = slots.iter().map(|of| of.map(|(segment, slot)| segment.item(slot))).collect();
-        items.iter().flatten().for_each(|item| item.touch());
-        let mut items = items.iter();
-        spots.retain(|_| items.next().is_some_and(Option::is_none));
+            for ((slot, segment), spot) in slots.iter_mut().zip(&segments).zip(&all[start..]) {
+                *slot = segment
+                    .and_then(|segment| segment.guess(spot.hash))
+                    .inspect(|slot| runtime::prefetch(*slot));
+            }
+            for (slot, at) in slots.iter().zip(start..all.len()) {
+                match slot {
+                    Some(Some(item)) => item.touch(),
+                    _ => (all[left], left) = (all[at], left + 1),
+                }
+            }
+        }
+        spots.truncate(left);
     }
 
     /// Changes the item of a key, if there is one.

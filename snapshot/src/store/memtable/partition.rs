@@ -161,6 +161,7 @@ impl Range<'_> {
 impl<'t> Iterator for Range<'t> {
     type Item = &'t Item;
 
+    #[inline]
     fn next(&mut self) -> Option<&'t Item> {
         loop {
             if self.first.segment > self.end.segment {
