@@ -68,6 +68,9 @@ pub(crate) struct Stop {
 }
 
 impl Machine {
+    /// What a worker holds between two tasks.
+    pub(super) const ABSENT: Machine = Machine::Lent(None, None);
+
     /// The user's machine, in all groups but 0.
     #[cfg(feature = "simulation")]
     pub(crate) fn user(&mut self) -> Option<&mut dyn App> {

@@ -132,6 +132,8 @@ pub(crate) struct Replica {
     last_bundle: (u64, Index),
     /// The answer of the last task. Its memory is reused.
     reply: Vec<u8>,
+    /// The box of the last task, for the next one.
+    spare_worker: Option<Box<task::Worker>>,
     /// Its last index at the start. Entries up to it may have been applied and answered before the restart.
     last_at_start: Index,
     entries: NextEntries,
@@ -201,6 +203,7 @@ impl Replica {
 
             last_bundle: (0, Index::ZERO),
             reply: Vec::new(),
+            spare_worker: None,
             skips: Skips::default(),
             config,
             publish_followers_at: Time(0),

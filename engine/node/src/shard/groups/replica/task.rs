@@ -55,6 +55,20 @@ pub(crate) struct Worker {
     pub(crate) attempts: NextAttempts,
     /// The machine's answer.
     pub(crate) reply: Vec<u8>,
+    /// The task's result. It travels in the worker's box, since a fiber copies what it takes and returns several times.
+    pub(crate) ended: Option<Ended>,
+}
+
+impl Worker {
+    #[cold]
+    pub(super) fn empty() -> Box<Worker> {
+        Box::new(Worker {
+            machine: Machine::ABSENT,
+            attempts: NextAttempts::default(),
+            reply: Vec::new(),
+            ended: None,
+        })
+    }
 }
 
 /// The result of a task.
@@ -123,7 +137,7 @@ pub(crate) struct Void {
 
 /// A task that has paused.
 pub(crate) struct Paused {
-    task: Task<(Worker, Ended)>,
+    task: Task<Box<Worker>>,
     lookups: Lookups,
     look: PausedLook,
     pub(crate) doing: Doing,
@@ -137,20 +151,20 @@ pub(crate) fn start(
     pulse: &Pulse,
     lookups: &Lookups,
     doing: Doing,
-    mut worker: Worker,
+    mut worker: Box<Worker>,
     call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
-) -> Result<(Worker, Ended), Box<Paused>> {
+) -> Result<Box<Worker>, Box<Paused>> {
     let own_lookups = lookups.clone();
     let mut task = pulse.task(move || {
-        let ended = call(&mut worker, &own_lookups);
-        (worker, ended)
+        worker.ended = Some(call(&mut worker, &own_lookups));
+        worker
     });
     // A lookup in cold files takes ten times as long as its units say.
     if matches!(doing, Doing::Reading(_)) && lookups.may_miss() {
         task.pause_often();
     }
     match task.resume() {
-        Some(ended) => Ok(ended),
+        Some(worker) => Ok(worker),
         None => Err(Box::new(Paused {
             task,
             lookups: lookups.clone(),
@@ -163,7 +177,7 @@ pub(crate) fn start(
 
 impl Paused {
     /// Runs the task until it ends or pauses again.
-    pub(crate) fn resume(&mut self) -> Option<(Worker, Ended)> {
+    pub(crate) fn resume(&mut self) -> Option<Box<Worker>> {
         self.lookups.resume(self.look);
         let ended = self.task.resume();
         self.look = self.lookups.pause();

@@ -6,6 +6,7 @@ use raft::Time;
 use snapshot::Lookups;
 
 use super::Replica;
+use super::machine::Machine;
 use super::states::TaskState;
 use super::task::{self, Ended, Worker};
 use crate::base::health::Doing;
@@ -33,10 +34,11 @@ impl Replica {
         doing: Doing,
         call: impl FnOnce(&mut Worker, &Lookups) -> Ended + 'static,
     ) -> Option<Ended> {
-        let reply = std::mem::take(&mut self.reply);
-        let worker = Worker { machine: self.machine.lend(doing), attempts: self.attempts, reply };
+        let mut worker = self.spare_worker.take().unwrap_or_else(Worker::empty);
+        (worker.machine, worker.attempts) = (self.machine.lend(doing), self.attempts);
+        std::mem::swap(&mut worker.reply, &mut self.reply);
         match task::start(&self.pulse, lookups, doing, worker, call) {
-            Ok((worker, ended)) => self.give_back(worker).then_some(ended),
+            Ok(worker) => self.give_back(worker),
             Err(paused) => {
                 self.task = TaskState::Paused(paused);
                 None
@@ -44,15 +46,15 @@ impl Replica {
         }
     }
 
-    /// Takes back what a task had. False: the state was replaced meanwhile, and the task's result is void.
-    #[inline]
-    fn give_back(&mut self, Worker { machine, attempts, reply }: Worker) -> bool {
-        let is_current = self.machine.give_back(machine);
-        runtime::mark!("task.replaced", !is_current);
-        if is_current {
-            (self.attempts, self.reply) = (attempts, reply);
+    /// Takes back what a task had, and returns its result. `None`: the state was replaced meanwhile, and the result is void.
+    #[inline(always)] // its result would travel through memory
+    fn give_back(&mut self, mut worker: Box<Worker>) -> Option<Ended> {
+        if !self.machine.give_back(std::mem::replace(&mut worker.machine, Machine::ABSENT)) {
+            runtime::mark!("task.replaced");
+            return None;
         }
-        is_current
+        (self.attempts, self.reply) = (worker.attempts, std::mem::take(&mut worker.reply));
+        self.spare_worker.insert(worker).ended.take()
     }
 
     /// Runs a slice of the paused task. Returns the bytes of the entry that it has applied, if it has ended, and the present time.
@@ -64,14 +66,14 @@ impl Replica {
         let (doing, since) = (task.doing, *task.since.get_or_insert(turn.now));
         turn.health().does(doing);
         let (ended, now) = (task.resume(), turn.read_clock());
-        let Some((worker, ended)) = ended else { return (None, now) };
+        let Some(worker) = ended else { return (None, now) };
         self.task = TaskState::Ended;
         let took = now.saturating_sub(since);
         if took >= LOGGED_AFTER {
             tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
         }
         let before = self.unflushed.bytes();
-        if self.give_back(worker) {
+        if let Some(ended) = self.give_back(worker) {
             self.end_task(ended, &mut turn.answers);
         } else {
             self.drop_round(&mut turn.answers);
