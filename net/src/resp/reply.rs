@@ -155,7 +155,7 @@ fn header(out: &mut Vec<u8>, kind: u8, len: usize) {
 }
 
 /// A line with a number. The usual ones are written as arrays, whose copying needs no call.
-#[inline]
+#[inline(always)] // a call costs as much as the work
 fn number(out: &mut Vec<u8>, kind: u8, value: i64) {
     let digit = |number: u16| b'0' + (number % 10).to_le_bytes()[0];
     match u16::try_from(value) {

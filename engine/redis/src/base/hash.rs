@@ -29,6 +29,7 @@ const DEADLINE_MS_MAX: u64 = (1 << 42) - 1;
 
 impl Position {
     /// The place of `key` in space 0.
+    #[inline]
     pub fn of(key: &[u8]) -> Self {
         Self(u64::from(key_slot(key)) << 32 | u64::from(key_hash(key)))
     }

@@ -1,5 +1,7 @@
 //! Packs: numbers and byte strings one behind the other. A number is LEB128; a string stands behind its length.
 
+use std::num::NonZeroUsize;
+
 /// Appends a number.
 #[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
@@ -54,37 +56,39 @@ pub(crate) fn editable(bytes: &[u8]) -> Vec<u8> {
     copy
 }
 
+/// A number whose first byte says that more follow, and the count of its bytes.
+fn long_number(bytes: &[u8]) -> Option<(u64, NonZeroUsize)> {
+    // The length of a small collection has two bytes, and every write reads it three times.
+    if let [low, high @ ..0x80, ..] = bytes {
+        return Some((u64::from(low & 0x7f) | u64::from(*high) << 7, NonZeroUsize::new(2)?));
+    }
+    let mut number = 0;
+    for (at, byte) in bytes.iter().enumerate().take(u64::BITS.div_ceil(7) as usize) {
+        number |= u64::from(byte & 0x7f) << (7 * at);
+        if *byte < 0x80 {
+            return Some((number, NonZeroUsize::new(at + 1)?));
+        }
+    }
+    None
+}
+
 /// The unread rest of a pack. As an iterator it yields strings.
 #[derive(Clone, Debug, Default)]
 pub struct Pack<'a>(pub &'a [u8]);
 
 impl<'a> Pack<'a> {
     /// The next number; `None`: the pack is cut short, or the number does not fit.
-    #[inline]
+    #[inline(always)] // a loop then keeps the pack in registers
     pub fn number<N: TryFrom<u64>>(&mut self) -> Option<N> {
-        let [short @ ..0x80, rest @ ..] = self.0 else { return N::try_from(self.long_number()?).ok() };
-        self.0 = rest;
-        N::try_from((*short).into()).ok()
-    }
-
-    /// A number whose first byte says that more follow.
-    fn long_number(&mut self) -> Option<u64> {
-        // The length of a small collection has two bytes, and every write reads it three times.
-        if let [low, high @ ..0x80, rest @ ..] = self.0 {
-            self.0 = rest;
-            return Some(u64::from(low & 0x7f) | u64::from(*high) << 7);
-        }
-        let (mut number, mut shift) = (0, 0);
-        while shift < u64::BITS {
-            let (byte, rest) = self.0.split_first()?;
-            self.0 = rest;
-            number |= u64::from(byte & 0x7f) << shift;
-            if *byte < 0x80 {
-                return Some(number);
+        let number;
+        (number, self.0) = match self.0 {
+            [short @ ..0x80, rest @ ..] => (u64::from(*short), rest),
+            long => {
+                let (number, bytes) = long_number(long)?;
+                (number, &long[bytes.get()..])
             }
-            shift += 7;
-        }
-        None
+        };
+        N::try_from(number).ok()
     }
 
     /// The next number as a truth value.
@@ -113,7 +117,7 @@ impl<'a> Pack<'a> {
 impl<'a> Iterator for Pack<'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)] // a loop then keeps the pack in registers
     fn next(&mut self) -> Option<&'a [u8]> {
         let len = self.number()?;
         let (string, rest) = self.0.split_at_checked(len)?;

@@ -175,7 +175,7 @@ fn length(header: &[u8]) -> Option<usize> {
 }
 
 /// Splits off the first element: a line, or a string with its bytes. Of an array only the head.
-#[inline]
+#[inline(always)] // its result would travel through memory
 pub(crate) fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     let digit = |byte: u8| usize::from(byte & 15);
     reply.split_at_checked(match *reply {

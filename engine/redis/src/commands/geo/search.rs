@@ -209,15 +209,16 @@ impl<'a> Query<'a> {
             .cover(centre)
             .into_iter()
             .map(|scores| set.rank(parts, scores.start, b"")..set.rank(parts, scores.end, b""));
+        let is_near = shape.sieve(centre);
         let inside = ranks
             .filter(|ranks| !ranks.is_empty())
             .flat_map(|ranks| set.range(parts, ranks, End::Front))
-            .filter(|(_, score)| {
-                self.polygon.as_ref().is_none_or(|polygon| polygon.contains(Point::of(*score)))
-            })
             .filter_map(|(member, score)| {
                 runtime::pulse::work(2);
-                Some(Found { member, score, distance: shape.distance(centre, Point::of(score))? / metres })
+                let point = Some(Point::of(score)).filter(|point| {
+                    is_near(point) && self.polygon.as_ref().is_none_or(|polygon| polygon.contains(*point))
+                })?;
+                Some(Found { member, score, distance: shape.distance(centre, point)? / metres })
             });
         let most = self.count.unwrap_or(usize::MAX);
         let inside = inside.take(if self.takes_any { most } else { usize::MAX });

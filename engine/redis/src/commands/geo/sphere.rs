@@ -31,13 +31,18 @@ fn centre(cell: u64, max: f64) -> f64 {
     ((edge(cell) + edge(cell + 1)) / 2.0).clamp(-max, max)
 }
 
+/// The lower halves of all groups of 2, 4, 8, 16, 32 and 64 bits.
+const HALVES: [u64; 6] =
+    [u64::MAX / 3, u64::MAX / 5, u64::MAX / 0x11, u64::MAX / 0x101, u64::MAX / 0x1_0001, u64::MAX >> 32];
+
 fn interleave(column: u64, row: u64) -> u64 {
-    (0..=BITS)
-        .fold(0, |hash, bit| hash | (column >> bit & 1) << (2 * bit + 1) | (row >> bit & 1) << (2 * bit))
+    let spread =
+        |bits: u64| (0..5).rev().fold(bits, |bits, step| (bits | bits << (1 << step)) & HALVES[step]);
+    spread(column) << 1 | spread(row)
 }
 
 fn even_bits(hash: u64) -> u64 {
-    (0..32).fold(0, |bits, bit| bits | (hash >> (2 * bit) & 1) << bit)
+    (0..5).fold(hash & HALVES[0], |bits, step| (bits | bits >> (1 << step)) & HALVES[step + 1])
 }
 
 /// The geohash that a score stands for.
@@ -132,6 +137,16 @@ impl Shape {
         let latitude = (centre.latitude.abs() + north.to_degrees()).min(LATITUDE_MAX).to_radians();
         let sine = libm::sin(east.min(std::f64::consts::PI) / 2.0) / libm::cos(latitude);
         ((2.0 * libm::asin(sine.min(1.0))).to_degrees() + MARGIN, north.to_degrees() + MARGIN)
+    }
+
+    /// A test without trigonometry that all points inside pass, and few others.
+    pub(super) fn sieve(self, centre: Point) -> impl Fn(&Point) -> bool {
+        let (east, north) = self.reach(centre);
+        move |point| {
+            let apart = (point.longitude - centre.longitude).abs();
+            (point.latitude - centre.latitude).abs() <= north
+                && apart.min(2.0 * LONGITUDE_MAX - apart) <= east
+        }
     }
 
     /// Disjoint ranges of scores that hold all points inside: the tile of the centre, then the tiles around it.
@@ -232,6 +247,7 @@ mod tests {
             for score in (0..30).map(|_| near(centre, metres / 50_000.0).score()) {
                 if shape.distance(centre, Point::of(score)).is_some() {
                     inside += 1;
+                    assert!(shape.sieve(centre)(&Point::of(score)), "{shape:?} {centre:?} {score}");
                     assert_eq!(
                         cover.iter().filter(|range| range.contains(&score)).count(),
                         1,

@@ -43,7 +43,8 @@ pub struct Key {
 impl<R: Read> File<R> {
     /// Reads the header. Any version is accepted, because an unknown type or record is refused where it appears.
     pub fn open(source: R) -> Result<File<R>, RdbError> {
-        let mut input = Input::new(source).with_strings_up_to(crate::base::limits::STRING_BYTES_MAX);
+        let mut input =
+            Input::new(source).with_checksum().with_strings_up_to(crate::base::limits::STRING_BYTES_MAX);
         let header: [u8; 9] = input.array()?;
         let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());

@@ -16,7 +16,7 @@ pub(crate) struct Input<R> {
     source: R,
     offset: u64,
     string_bytes_max: usize,
-    digest: crc::Digest<'static, u64, crc::Table<16>>,
+    digest: Option<crc::Digest<'static, u64, crc::Table<16>>>,
     /// Whether a string that is too long is skipped and read as empty, instead of being refused.
     pub(super) skips_long_strings: bool,
     /// Why such a string was skipped.
@@ -35,7 +35,7 @@ impl<R: Read> Input<R> {
             source,
             offset: 0,
             string_bytes_max: PACKED_BYTES_MAX,
-            digest: CHECKSUM.digest(),
+            digest: None,
             skips_long_strings: false,
             skipped: None,
         }
@@ -49,16 +49,22 @@ impl<R: Read> Input<R> {
         self.offset
     }
 
-    pub(super) fn checksum(&self) -> u64 {
-        self.digest.clone().finalize()
+    /// Has it keep the checksum of what it reads. That of a payload is checked beforehand.
+    pub(super) fn with_checksum(self) -> Input<R> {
+        Input { digest: Some(CHECKSUM.digest()), ..self }
     }
 
+    pub(super) fn checksum(&self) -> u64 {
+        self.digest.clone().expect("a file is read with its checksum").finalize()
+    }
+
+    #[inline(always)] // a single byte then needs no call
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), RdbError> {
         self.source.read_exact(bytes).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => CUT_OFF,
             _ => RdbError::Io(error),
         })?;
-        self.digest.update(bytes);
+        self.digest.iter_mut().for_each(|digest| digest.update(bytes));
         self.offset += bytes.len() as u64;
         Ok(())
     }
@@ -86,10 +92,12 @@ impl<R: Read> Input<R> {
 
     /// Reads in steps, so that a false length takes no memory.
     pub(super) fn bytes(&mut self, len: u64) -> Result<Vec<u8>, RdbError> {
-        let (len, mut bytes) = (self.admit(len, len)?.unwrap_or(0), Vec::new());
+        const STEP: usize = 64 << 10;
+        let len = self.admit(len, len)?.unwrap_or(0);
+        let mut bytes = Vec::with_capacity(len.min(STEP));
         while bytes.len() < len {
             let start = bytes.len();
-            bytes.resize(len.min(start + (64 << 10)), 0);
+            bytes.resize(len.min(start + STEP), 0);
             runtime::pulse::work((bytes.len() - start) as u64 / 64);
             self.fill(&mut bytes[start..])?;
         }

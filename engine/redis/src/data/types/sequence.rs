@@ -84,7 +84,8 @@ fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
 fn compare(one: &[u8], other: &[u8]) -> Ordering {
     match (one.first_chunk(), other.first_chunk()) {
         (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
-        _ => one.cmp(other),
+        (Some(_), Some(_)) => one.cmp(other),
+        _ => one.iter().cmp(other),
     }
 }
 
@@ -306,6 +307,32 @@ impl Sequence {
             page = parts.get(Child(&all[last]).number());
         }
         (rank + Pack(page).take_while(|entry| compare(entry, key).is_lt()).count()).min(self.len)
+    }
+
+    /// The rank at which a binary search by `is_before` ends. Logs depend on the ranks that it probes, since the entries may be unsorted.
+    pub(super) fn bisect(&self, parts: Reader<'_>, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        let (mut ranks, mut in_leaf) = (0..self.len, 0..0);
+        // The entries of the last leaf that have been read, and its rest.
+        let (mut read, mut rest) = (Vec::with_capacity(LEAF_LEN_MAX.min(self.len)), Pack(&[]));
+        while !ranks.is_empty() {
+            let middle = ranks.start.midpoint(ranks.end);
+            if !in_leaf.contains(&middle) {
+                (in_leaf, rest.0) = leaf_at(parts, &self.page, self.height, 0..self.len, middle);
+                read.clear();
+            }
+            let at = middle - in_leaf.start;
+            while read.len() <= at
+                && let Some(entry) = rest.next()
+            {
+                read.push(entry);
+            }
+            ranks = if read.get(at).is_some_and(|entry| is_before(entry)) {
+                middle + 1..ranks.end
+            } else {
+                ranks.start..middle
+            };
+        }
+        ranks.start
     }
 
     /// How many entries of a sorted sequence stand before `prefix` or begin with it.

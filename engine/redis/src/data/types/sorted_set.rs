@@ -131,16 +131,7 @@ impl SortedSet {
         if let Some(score) = self.only_score(parts) {
             return self.order.rank(self.extent.reader(parts), &[score, member].concat());
         }
-        let mut ranks = 0..self.len();
-        while !ranks.is_empty() {
-            let middle = ranks.start.midpoint(ranks.end);
-            let is_before = self
-                .order
-                .get(self.extent.reader(parts), middle)
-                .is_some_and(|entry| split(entry).1 < member);
-            ranks = if is_before { middle + 1..ranks.end } else { ranks.start..middle };
-        }
-        ranks.start
+        self.order.bisect(self.extent.reader(parts), |entry| split(entry).1 < member)
     }
 
     /// The bytes of the score that all members of a large set have, if there is one. The order can then be searched by member.
@@ -152,6 +143,9 @@ impl SortedSet {
 
     /// How many members have at most this score.
     pub fn rank_behind(&self, parts: &dyn Parts, score: f64) -> usize {
+        if score == f64::INFINITY {
+            return self.len();
+        }
         self.order.rank_behind(self.extent.reader(parts), &encode(score, b""))
     }
 
