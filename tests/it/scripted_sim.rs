@@ -1056,8 +1056,8 @@ fn bundled_scripts_outlast_their_leader() {
 }
 
 #[test]
-fn small_stores_share_their_commits() {
-    on_many_seeds(limit_scripts::small_stores_share_their_commits);
+fn stores_share_their_commits() {
+    on_many_seeds(limit_scripts::stores_share_their_commits);
 }
 
 #[test]

@@ -30,8 +30,10 @@ pub fn a_drain_is_whole_or_nothing(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);
     let fills = ["a", "b", "c"].map(|key| format!("SETRANGE {key} {} x", STRING_BYTES - 1));
     let drain = ["MULTI", "GETDEL a", "GETDEL b", "GETDEL c", "EXEC"].map(String::from);
-    for kills in [false, true] {
-        let (before, piped) = fills.split_at(if kills { 3 } else { 0 });
+    let copies = [&fills[0], "COPY a b", "COPY a c"].map(String::from);
+    for (kills, (before, piped)) in
+        [(false, fills.split_at(0)), (false, copies.split_at(1)), (true, fills.split_at(3))]
+    {
         before.iter().for_each(|line| script.until_done(0, line));
         let reply = through_follower(&mut script, &mut random, &[piped, &drain].concat(), kills).pop();
         let is_whole = |item: &Value| matches!(item, Value::Bulk(bytes) if bytes.len() == STRING_BYTES);
@@ -75,8 +77,8 @@ pub fn long_reads_keep_their_places_in_a_pipeline(mut random: Rng, trace: Trace)
     script.end();
 }
 
-/// Many clients store small results. They share their commits, although each multiplies the bound of the next.
-pub fn small_stores_share_their_commits(mut random: Rng, trace: Trace) {
+/// Many clients store results. They share their commits, also where each small one multiplies the bound of the next.
+pub fn stores_share_their_commits(mut random: Rng, trace: Trace) {
     const COUNT: u32 = 200;
     let mut script = Script::begin(random.fork(), trace, 1, |profile| profile.groups = 1);
     script.pass(2_000_000);
@@ -85,14 +87,17 @@ pub fn small_stores_share_their_commits(mut random: Rng, trace: Trace) {
         script.pass(500_000);
         script.world.machines[0].running().map_or(0, |node| node.metrics(0).log_batches_total.get())
     };
-    let before = batches(&mut script);
+    script.until_done(0, "SETRANGE long 50000 x");
     script.slow_log(0, 100_000);
-    (1..=COUNT).for_each(|number| script.send_aside(0, &format!("SUNIONSTORE s{number} s0 s0")));
-    script.pass(3_000_000);
-    let (batches, keys) = (batches(&mut script) - before, script.ask_at_once(0, "DBSIZE"));
-    script.claim(
-        batches < 20 && keys == Some(Value::Integer((COUNT + 1).into())),
-        &format!("{batches} batches make {keys:?} keys"),
-    );
+    for (line, made) in [("SUNIONSTORE s0 s0 s#", 0), ("COPY long s#", COUNT)] {
+        let before = batches(&mut script);
+        (1..=COUNT).for_each(|number| script.send_aside(0, &line.replace('#', &number.to_string())));
+        script.pass(3_000_000);
+        let (batches, keys) = (batches(&mut script) - before, script.ask_at_once(0, "DBSIZE"));
+        script.claim(
+            (1..20).contains(&batches) && keys == Some(Value::Integer((made + 2).into())),
+            &format!("{batches} batches of {line} make {keys:?} keys"),
+        );
+    }
     script.end();
 }

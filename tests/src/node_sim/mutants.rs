@@ -196,6 +196,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("flush.counts_against_deadline", "writes fail while they wait for a flush"),
     ("task.not_told", "a leader does not tell other nodes of its long work"),
     ("screen.stores_commit_apart", "only a few writes that store a result share a commit"),
+    ("screen.forgets_results", "a write is screened as if the entries before it stored no results"),
     ("screen.forgets_unapplied", "a write is screened as if the entries before it added nothing to its keys"),
     ("speculative.write_passes", "a write goes ahead of the reads before it that may be repeated"),
     (
@@ -406,7 +407,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("task.counts_against_deadline", long_work::long_work_keeps_the_leader),
     ("flush.counts_against_deadline", long_work::writes_wait_for_a_slow_flush),
     ("task.not_told", long_work::long_work_keeps_the_leader),
-    ("screen.stores_commit_apart", limit_scripts::small_stores_share_their_commits),
+    ("screen.stores_commit_apart", limit_scripts::stores_share_their_commits),
+    ("screen.forgets_results", limit_scripts::a_drain_is_whole_or_nothing),
     ("screen.forgets_unapplied", limit_scripts::a_drain_is_whole_or_nothing),
     ("speculative.write_passes", limit_scripts::long_reads_keep_their_places_in_a_pipeline),
     ("room.refuses_removals", full_disks::full_disks_are_emptied),

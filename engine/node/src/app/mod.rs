@@ -175,7 +175,7 @@ impl dyn App {
 
 /// The situation in which a write is prepared. The default accepts every write.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Intake {
+pub struct Intake<'p> {
     /// The bytes come from outside this shard, and may be no command that this version knows.
     pub is_foreign: bool,
     /// The writes that the disk has room for.
@@ -183,7 +183,7 @@ pub struct Intake {
     /// A write that would change nothing now may be answered as a query.
     pub allows_no_op: bool,
     /// How the write's cost is bounded.
-    pub cost: Cost,
+    pub cost: Cost<'p>,
 }
 
 /// The writes that a disk has room for.
@@ -200,14 +200,33 @@ pub enum RoomFor {
 
 /// How the cost of a write is bounded before it is appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Cost {
+pub enum Cost<'p> {
     /// It has been bounded already.
     #[default]
     Accepted,
     /// By the write's own length. Any other write gets [`Verdict::NeedsScreening`], before all further checks.
     ByLength,
-    /// By the state, to which the unapplied entries add at most this many bytes for a key.
-    ByState(u64),
+    /// By the state, and what the unapplied entries may add to it.
+    ByState(Pending<'p>),
+}
+
+/// The largest result that some entries [store](Verdict::Stores) under each key.
+pub type Results = foldhash::HashMap<u64, u64>;
+
+/// What the unapplied entries of a leader may make of its keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pending<'p> {
+    /// The most that they add to any key.
+    pub growth: u64,
+    /// What they store under single keys.
+    pub results: &'p [&'p Results],
+}
+
+impl Pending<'_> {
+    /// The largest result that they store under a key.
+    pub fn result_of(&self, key: u64) -> u64 {
+        self.results.iter().filter_map(|some| some.get(&key).copied()).max().unwrap_or(0)
+    }
 }
 
 /// One byte of an entry that needs no screening adds at most this many to the size of a key.
@@ -222,6 +241,13 @@ pub enum Verdict {
         entry: Option<Vec<u8>>,
         /// The most that it adds to the size of a key, beyond [`GROWTH_PER_BYTE`].
         growth: u64,
+    },
+    /// It is appended, and replaces the value of one key by a result. The bounds of all other keys stay as they are.
+    Stores {
+        /// A hash of that key.
+        key: u64,
+        /// The largest size of the result.
+        bytes: u64,
     },
     /// The leader [decides](App::decide) this command in its place.
     Decide(Vec<u8>),

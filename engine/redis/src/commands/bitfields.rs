@@ -18,6 +18,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("3.2.0", "Reads, sets and adds to integers within a string")
         .narrower_key_flags(reading_flags)
         .reading_twin(25)
+        .brief_up_to(7)
         .work(24, ExtendsBits, |job| {
             let fields = parse(job)?;
             write(job, &fields)

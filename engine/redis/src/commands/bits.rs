@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Row] = &[
     row("bitop", -4, "write denyoom", "OW update; RO access")
         .on(Keys::BEHIND_ONE)
         .since("2.6.0", "Sets a key to what a logical operation makes of others")
-        .work(26, Stores, super::bitop::bit_op),
+        .work(26, Stores(1), super::bitop::bit_op),
     row("bitpos", -3, "readonly", "RO access")
         .since("2.8.7", "Where the first set or clear bit is")
         .mark(Mark::ReadsLinearly)

@@ -36,6 +36,8 @@ pub(super) const ROWS: &[Row] = &[
         .hints("@keyspace", "")
         .about("generic", "2.2.0", "Has a key never expire")
         .short()
+        .brief_up_to(1)
+        .no_op(super::no_ops::persist)
         .work(38, Edits, persist),
     sets("pexpire", "2.6.0", "Has a key expire after milliseconds")
         .work(39, Edits, |job| expire(job, Unit::Milliseconds)),

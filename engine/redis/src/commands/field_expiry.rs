@@ -24,11 +24,11 @@ const fn row(name: &'static str, arity: i8, flags: &'static str, key_flags: &'st
 }
 
 const fn sets(name: &'static str, summary: &'static str) -> Row {
-    row(name, -6, WRITES_FAST, "RW update").since("7.4.0", summary)
+    row(name, -6, WRITES_FAST, "RW update").since("7.4.0", summary).on_field_at(3)
 }
 
 const fn tells(name: &'static str, tips: &'static str, summary: &'static str) -> Row {
-    row(name, -5, READS_FAST, "RO access").tips(tips).since("7.4.0", summary)
+    row(name, -5, READS_FAST, "RO access").tips(tips).since("7.4.0", summary).on_field_at(2)
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -48,9 +48,11 @@ pub(super) const ROWS: &[Row] = &[
         .work(178, Light, |job| tell(job, MillisecondsSince1970)),
     row("hpersist", -5, WRITES_FAST, "RW update")
         .since("7.4.0", "Has fields never expire")
+        .on_field_at(2)
         .work(179, Light, persist),
     row("hgetex", -5, WRITES_FAST, "RW access update")
         .since("8.0.0", "The values of fields, and sets when they expire")
+        .on_field_at(4)
         .work(180, GivesEach, |job| {
             let asked = Extended::parse(job, 1)?;
             get(job, asked.words, asked.change.unwrap_or(Change::Keep))
@@ -58,9 +60,11 @@ pub(super) const ROWS: &[Row] = &[
     row("hsetex", -6, GROWS_FAST, "RW update")
         .since("8.0.0", "Sets fields, and when they expire")
         .short()
+        .on_field_at(4)
         .work(181, Light, set),
     row("hgetdel", -5, WRITES_FAST, "RW access delete")
         .since("8.0.0", "The values of fields, which are removed")
+        .on_field_at(2)
         .work(182, GivesEach, |job| get(job, only_fields(job)?, Change::Remove)),
 ];
 

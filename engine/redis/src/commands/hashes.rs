@@ -48,6 +48,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(68, Light, add),
     row("hincrbyfloat", 4, GROWS_FAST, "RW access update")
         .since("2.6.0", "Adds a number with a fraction to a field")
+        .on_field()
         .work(69, Light, add_fraction),
     row("hkeys", 2, READS, "RO access")
         .tips(UNORDERED)
@@ -62,19 +63,21 @@ pub(super) const ROWS: &[Row] = &[
     row("hmget", -3, READS_FAST, "RO access")
         .since("2.0.0", "The values of fields")
         .mark(Mark::ReadsLinearly)
+        .on_field()
         .work(72, GivesEach, get_many),
-    row("hmset", -4, GROWS_FAST, "RW update")
-        .since("2.0.0", "Sets fields")
-        .short()
-        .work(73, Light, |job| set(job, |out, _| reply::ok(out))),
-    row("hrandfield", -2, READS, "RO access").tips(RANDOM).since("6.2.0", "Random fields").work(
-        74,
-        Unknown,
-        |job| {
+    row("hmset", -4, GROWS_FAST, "RW update").since("2.0.0", "Sets fields").short().on_field().work(
+        73,
+        Light,
+        |job| set(job, |out, _| reply::ok(out)),
+    ),
+    row("hrandfield", -2, READS, "RO access")
+        .tips(RANDOM)
+        .since("6.2.0", "Random fields")
+        .brief_up_to(1)
+        .work(74, Unknown, |job| {
             let sample = Sample::parse(job.args, "WITHVALUES")?;
             random(job, &sample, |hash: Hash| hash)
-        },
-    ),
+        }),
     row("hscan", -3, READS, "RO access")
         .tips(RANDOM)
         .since("2.8.0", "Goes through a hash")
@@ -87,8 +90,9 @@ pub(super) const ROWS: &[Row] = &[
     row("hsetnx", 4, GROWS_FAST, "RW insert")
         .since("2.0.0", "Sets a field that is new")
         .short()
+        .on_field()
         .work(77, Light, set_new),
-    row("hstrlen", 3, READS_FAST, "RO").since("3.2.0", "The length of a field's value").work(
+    row("hstrlen", 3, READS_FAST, "RO").since("3.2.0", "The length of a field's value").on_field().work(
         78,
         Light,
         |job| get(job, |found, out| count(out, found.map_or(0, <[u8]>::len))),

@@ -36,6 +36,7 @@ const fn of_object(full_name: &'static str, since: &'static str, summary: &'stat
     about_key(full_name, 3)
         .hints("@keyspace", "nondeterministic_output")
         .since(since, summary)
+        .brief_up_to(2)
         .work(55, Light, object)
 }
 
@@ -46,7 +47,7 @@ pub(super) const ROWS: &[Row] = &[
         .hints("@keyspace", "")
         .about("generic", "6.2.0", "Sets a key to the value of another one")
         .other_database(target_of_copy)
-        .work(30, Stores, copy),
+        .work(30, Stores(1), copy),
     on_many("del", "write", "RM delete")
         .since("1.0.0", "Deletes keys")
         .short()

@@ -50,93 +50,96 @@ const fn pops_blocking(name: &'static str) -> Row {
         .blocks(|args| Ok(Pop::one(Dialect::Redis8, args, Front)?.wants(&Want::Element)))
 }
 
-pub(super) const ROWS: &[Row] = &[
-    moves_blocking("blmove", 6).since("6.2.0", "Moves an element to another list, or waits for one").work(
-        80,
-        Shifts,
-        move_as_told,
-    ),
-    row("blmpop", -5, "write blocking movablekeys", TAKES)
-        .on(Keys::COUNTED)
-        .since("7.0.0", "Takes elements from the first list that has some, or waits")
-        .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Element)))
-        .work(81, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
-    pops_blocking("blpop").since("2.0.0", "Takes the first element, or waits for one").work(
-        82,
-        Takes,
-        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
-    ),
-    pops_blocking("brpop").since("2.0.0", "Takes the last element, or waits for one").work(
-        83,
-        Takes,
-        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
-    ),
-    moves_blocking("brpoplpush", 4)
-        .since("2.2.0", "Moves the last element to the front of a list, or waits for one")
-        .work(84, Shifts, |job| move_element(job, (Back, Front), 3)),
-    row("lindex", 3, READS, "RO access").since("1.0.0", "The element at an index").work(85, Gives, get),
-    row("linsert", 5, GROWS, "RW insert")
-        .since("2.2.0", "Inserts next to an element")
-        .work(86, Light, insert),
-    row("llen", 2, READS_FAST, "RO").since("1.0.0", "The length of a list").work(87, Light, length::<List>),
-    moves("lmove", 5)
-        .since("6.2.0", "Moves an element to another list")
-        .no_op(no_ops::move_element::<4>)
-        .work(88, Shifts, move_as_told),
-    row("lmpop", -4, "write movablekeys", TAKES)
-        .on(Keys::COUNTED_FIRST)
-        .since("7.0.0", "Takes elements from the first list that has some")
-        .work(89, Takes, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
-    row("lpop", -2, WRITES_FAST, TAKES).since("1.0.0", "Takes the first elements").no_op(no_ops::pop).work(
-        90,
-        Pops,
-        |job| pop(job, Front),
-    ),
-    row("lpos", -3, READS, "RO access")
-        .since("6.0.6", "The indexes of an element")
-        .mark(Mark::ReadsLinearly)
-        .work(91, Shows, positions),
-    row("lpush", -3, GROWS_FAST, "RW insert").since("1.0.0", "Prepends elements").short().work(
-        92,
-        Light,
-        |job| push(job, Front, true),
-    ),
-    row("lpushx", -3, GROWS_FAST, "RW insert")
-        .since("2.2.0", "Prepends elements to a list that exists")
-        .work(93, Light, |job| push(job, Front, false)),
-    row("lrange", 4, READS, "RO access")
-        .since("1.0.0", "A range of elements")
-        .mark(Mark::ReadsLinearly)
-        .work(94, Shows, range),
-    row("lrem", 4, WRITES, "RW delete")
-        .since("1.0.0", "Removes elements by value")
-        .short()
-        .work(95, Filters, remove),
-    row("lset", 4, GROWS, "RW update").since("1.0.0", "Sets the element at an index").work(96, Light, set),
-    row("ltrim", 4, WRITES, "RW delete")
-        .since("1.0.0", "Keeps only a range of elements")
-        .short()
-        .work(97, Trims, trim),
-    row("rpop", -2, WRITES_FAST, TAKES).since("1.0.0", "Takes the last elements").no_op(no_ops::pop).work(
-        98,
-        Pops,
-        |job| pop(job, Back),
-    ),
-    moves("rpoplpush", 3)
-        .since("1.2.0", "Moves the last element to the front of a list")
-        .no_op(no_ops::move_element::<2>)
-        .work(99, Shifts, |job| move_element(job, (Back, Front), 3)),
-    row("rpush", -3, GROWS_FAST, "RW insert").since("1.0.0", "Appends elements").short().work(
-        100,
-        Light,
-        |job| push(job, Back, true),
-    ),
-    row("rpushx", -3, GROWS_FAST, "RW insert").since("2.2.0", "Appends elements to a list that exists").work(
-        101,
-        Light,
-        |job| push(job, Back, false),
-    ),
-];
+pub(super) const ROWS: &[Row] =
+    &[
+        moves_blocking("blmove", 6)
+            .since("6.2.0", "Moves an element to another list, or waits for one")
+            .work(80, Shifts, move_as_told),
+        row("blmpop", -5, "write blocking movablekeys", TAKES)
+            .on(Keys::COUNTED)
+            .since("7.0.0", "Takes elements from the first list that has some, or waits")
+            .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Element)))
+            .work(81, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
+        pops_blocking("blpop").since("2.0.0", "Takes the first element, or waits for one").work(
+            82,
+            Takes,
+            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
+        ),
+        pops_blocking("brpop").since("2.0.0", "Takes the last element, or waits for one").work(
+            83,
+            Takes,
+            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
+        ),
+        moves_blocking("brpoplpush", 4)
+            .since("2.2.0", "Moves the last element to the front of a list, or waits for one")
+            .work(84, Shifts, |job| move_element(job, (Back, Front), 3)),
+        row("lindex", 3, READS, "RO access").since("1.0.0", "The element at an index").work(85, Gives, get),
+        row("linsert", 5, GROWS, "RW insert")
+            .since("2.2.0", "Inserts next to an element")
+            .work(86, Light, insert),
+        row("llen", 2, READS_FAST, "RO").since("1.0.0", "The length of a list").work(
+            87,
+            Light,
+            length::<List>,
+        ),
+        moves("lmove", 5)
+            .since("6.2.0", "Moves an element to another list")
+            .no_op(no_ops::move_element::<4>)
+            .work(88, Shifts, move_as_told),
+        row("lmpop", -4, "write movablekeys", TAKES)
+            .on(Keys::COUNTED_FIRST)
+            .since("7.0.0", "Takes elements from the first list that has some")
+            .brief_up_to(3)
+            .work(89, Takes, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
+        row("lpop", -2, WRITES_FAST, TAKES)
+            .since("1.0.0", "Takes the first elements")
+            .no_op(no_ops::pop)
+            .work(90, Pops, |job| pop(job, Front)),
+        row("lpos", -3, READS, "RO access")
+            .since("6.0.6", "The indexes of an element")
+            .mark(Mark::ReadsLinearly)
+            .work(91, Shows, positions),
+        row("lpush", -3, GROWS_FAST, "RW insert").since("1.0.0", "Prepends elements").short().work(
+            92,
+            Light,
+            |job| push(job, Front, true),
+        ),
+        row("lpushx", -3, GROWS_FAST, "RW insert")
+            .since("2.2.0", "Prepends elements to a list that exists")
+            .work(93, Light, |job| push(job, Front, false)),
+        row("lrange", 4, READS, "RO access")
+            .since("1.0.0", "A range of elements")
+            .mark(Mark::ReadsLinearly)
+            .work(94, Shows, range),
+        row("lrem", 4, WRITES, "RW delete")
+            .since("1.0.0", "Removes elements by value")
+            .short()
+            .work(95, Filters, remove),
+        row("lset", 4, GROWS, "RW update")
+            .since("1.0.0", "Sets the element at an index")
+            .brief_up_to(3)
+            .work(96, Light, set),
+        row("ltrim", 4, WRITES, "RW delete")
+            .since("1.0.0", "Keeps only a range of elements")
+            .short()
+            .work(97, Trims, trim),
+        row("rpop", -2, WRITES_FAST, TAKES)
+            .since("1.0.0", "Takes the last elements")
+            .no_op(no_ops::pop)
+            .work(98, Pops, |job| pop(job, Back)),
+        moves("rpoplpush", 3)
+            .since("1.2.0", "Moves the last element to the front of a list")
+            .no_op(no_ops::move_element::<2>)
+            .work(99, Shifts, |job| move_element(job, (Back, Front), 3)),
+        row("rpush", -3, GROWS_FAST, "RW insert").since("1.0.0", "Appends elements").short().work(
+            100,
+            Light,
+            |job| push(job, Back, true),
+        ),
+        row("rpushx", -3, GROWS_FAST, "RW insert")
+            .since("2.2.0", "Appends elements to a list that exists")
+            .work(101, Light, |job| push(job, Back, false)),
+    ];
 
 fn push_event(end: End) -> &'static str {
     if end == Front { "lpush" } else { "rpush" }

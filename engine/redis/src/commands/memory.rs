@@ -21,6 +21,7 @@ const fn report(full_name: &'static str, front: Front, summary: &'static str) ->
 pub(super) const ROWS: &[Row] = &[
     Row::new("memory", -2, container)
         .about("server", "4.0.0", "What takes memory")
+        .brief_up_to(4)
         .work(56, Light, usage)
         .with(&[
             report("memory|doctor", doctor, "The memory of this node, in words"),

@@ -30,6 +30,12 @@ pub(super) fn pop_scored(keys: &dyn Keyspace, call: &Call<'_>) -> Reply {
     without_key(keys, call, 1, b"*0\r\n")
 }
 
+/// PERSIST of a key without a deadline.
+pub(super) fn persist(keys: &dyn Keyspace, call: &Call<'_>) -> Reply {
+    let key = call.args.iter().next().filter(|_| call.args.len() == 1)?;
+    keys.expires(call.db, key).flatten().is_none().then_some(ZERO)
+}
+
 /// SADD of members that are there.
 pub(super) fn add_members(keys: &dyn Keyspace, call: &Call<'_>) -> Reply {
     let mut args = call.args.iter();

@@ -13,7 +13,7 @@ use crate::base::errors::Stop;
 use crate::base::hash::sip13;
 use crate::base::pack::{self, Pack};
 use crate::data::keyspace::Keyspace;
-use crate::data::types::{Collection, Set};
+use crate::data::types::{Collection, Set, Within};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Pops, Shows, Stores, Unknown};
@@ -31,67 +31,69 @@ const fn stores(name: &'static str, summary: &'static str) -> Row {
     row(name, -3, GROWS, "OW update; RO access").on(Keys::ALL).since("1.0.0", summary)
 }
 
-pub(super) const ROWS: &[Row] =
-    &[
-        row("sadd", -3, GROWS_FAST, "RW insert")
-            .since("1.0.0", "Adds members")
-            .on_field()
-            .no_op(no_ops::add_members)
-            .short()
-            .work(102, Light, |job| change(job, Set::add)),
-        row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
-            103,
-            Light,
-            length::<Set>,
-        ),
-        combines("sdiff", "The members that only the first set has")
-            .work(104, Shows, |job| show(job, difference)),
-        stores("sdiffstore", "Stores the difference of sets").work(105, Stores, |job| store(job, difference)),
-        combines("sinter", "The members that all sets have").work(106, Shows, |job| show(job, intersection)),
-        row("sintercard", -3, "readonly movablekeys", "RO access")
-            .on(Keys::COUNTED_FIRST)
-            .since("7.0.0", "How many members all sets have")
-            .work(107, Light, count_common),
-        stores("sinterstore", "Stores the intersection of sets")
-            .work(108, Stores, |job| store(job, intersection)),
-        row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
-            109,
-            Light,
-            |job| contains(job, false),
-        ),
-        row("smembers", 2, READS, "RO access")
-            .tips(UNORDERED)
-            .since("1.0.0", "All members")
-            .mark(Mark::ReadsLinearly)
-            .work(110, Shows, |job| show(job, difference)),
-        row("smismember", -3, READS_FAST, "RO access")
-            .since("6.2.0", "Which of some members a set has")
-            .work(111, Light, |job| contains(job, true)),
-        row("smove", 4, WRITES_FAST, "RW access delete; RW insert")
-            .on(Keys::TWO)
-            .since("1.0.0", "Moves a member to another set")
-            .work(112, Light, move_member),
-        row("spop", -2, WRITES_FAST, "RW access delete")
-            .tips(RANDOM)
-            .since("1.0.0", "Takes random members")
-            .no_op(no_ops::pop)
-            .work(113, Pops, pop),
-        row("srandmember", -2, READS, "RO access")
-            .tips(RANDOM)
-            .since("1.0.0", "Random members")
-            .work(114, Unknown, random),
-        row("srem", -3, WRITES_FAST, "RW delete").since("1.0.0", "Removes members").on_field().short().work(
-            115,
-            Light,
-            |job| change(job, Set::remove),
-        ),
-        row("sscan", -3, READS, "RO access")
-            .tips(RANDOM)
-            .since("2.8.0", "Goes through a set")
-            .work(116, Shows, scan),
-        combines("sunion", "The members that any set has").work(117, Shows, |job| show(job, union)),
-        stores("sunionstore", "Stores the union of sets").work(118, Stores, |job| store(job, union)),
-    ];
+pub(super) const ROWS: &[Row] = &[
+    row("sadd", -3, GROWS_FAST, "RW insert")
+        .since("1.0.0", "Adds members")
+        .on_field()
+        .no_op(no_ops::add_members)
+        .short()
+        .work(102, Light, |job| change(job, Set::add)),
+    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
+        103,
+        Light,
+        length::<Set>,
+    ),
+    combines("sdiff", "The members that only the first set has")
+        .work(104, Shows, |job| show(job, difference)),
+    stores("sdiffstore", "Stores the difference of sets").work(105, Stores(0), |job| store(job, difference)),
+    combines("sinter", "The members that all sets have").work(106, Shows, |job| show(job, intersection)),
+    row("sintercard", -3, "readonly movablekeys", "RO access")
+        .on(Keys::COUNTED_FIRST)
+        .since("7.0.0", "How many members all sets have")
+        .work(107, Light, count_common),
+    stores("sinterstore", "Stores the intersection of sets")
+        .work(108, Stores(0), |job| store(job, intersection)),
+    row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
+        109,
+        Light,
+        |job| contains(job, false),
+    ),
+    row("smembers", 2, READS, "RO access")
+        .tips(UNORDERED)
+        .since("1.0.0", "All members")
+        .mark(Mark::ReadsLinearly)
+        .work(110, Shows, |job| show(job, difference)),
+    row("smismember", -3, READS_FAST, "RO access")
+        .since("6.2.0", "Which of some members a set has")
+        .on_field()
+        .work(111, Light, |job| contains(job, true)),
+    row("smove", 4, WRITES_FAST, "RW access delete; RW insert")
+        .on(Keys::TWO)
+        .since("1.0.0", "Moves a member to another set")
+        .on_field_at(1)
+        .work(112, Light, move_member),
+    row("spop", -2, WRITES_FAST, "RW access delete")
+        .tips(RANDOM)
+        .since("1.0.0", "Takes random members")
+        .no_op(no_ops::pop)
+        .work(113, Pops, pop),
+    row("srandmember", -2, READS, "RO access")
+        .tips(RANDOM)
+        .since("1.0.0", "Random members")
+        .brief_up_to(1)
+        .work(114, Unknown, random),
+    row("srem", -3, WRITES_FAST, "RW delete").since("1.0.0", "Removes members").on_field().short().work(
+        115,
+        Light,
+        |job| change(job, Set::remove),
+    ),
+    row("sscan", -3, READS, "RO access")
+        .tips(RANDOM)
+        .since("2.8.0", "Goes through a set")
+        .work(116, Shows, scan),
+    combines("sunion", "The members that any set has").work(117, Shows, |job| show(job, union)),
+    stores("sunionstore", "Stores the union of sets").work(118, Stores(0), |job| store(job, union)),
+];
 
 /// Redis keeps up to so many integers in their order, and programs have come to expect that.
 pub(super) const INTEGERS_MAX: usize = 512;
@@ -193,22 +195,28 @@ fn scan(job: &mut Job<'_>) -> Result<(), Stop> {
 const COMBINED_BYTES: usize = 64;
 const STORED_BYTES: usize = 96;
 
+/// A union of up to this many sets compares each with those before it, and remembers no member.
+const FEW_SETS_MAX: usize = 4;
+
 type Members<'s> = Box<dyn Iterator<Item = &'s [u8]> + 's>;
 type Combine = for<'s> fn(&'s [Set], &'s dyn Keyspace) -> Members<'s>;
 
 fn difference<'s>(sets: &'s [Set], keys: &'s dyn Keyspace) -> Members<'s> {
-    Box::new(sets[0].iter(keys).filter(move |member| !sets[1..].iter().any(|set| set.contains(keys, member))))
+    sets[0].filter(keys, Within::None, &sets[1..])
 }
 
 fn intersection<'s>(sets: &'s [Set], keys: &'s dyn Keyspace) -> Members<'s> {
     let mut others: Vec<&Set> = sets.iter().collect();
     others.sort_by_key(|set| set.len());
-    Box::new(
-        others.remove(0).iter(keys).filter(move |member| others.iter().all(|set| set.contains(keys, member))),
-    )
+    others.remove(0).filter(keys, Within::All, others)
 }
 
 fn union<'s>(sets: &'s [Set], keys: &'s dyn Keyspace) -> Members<'s> {
+    if sets.len() <= FEW_SETS_MAX {
+        return Box::new(
+            (0..sets.len()).flat_map(move |at| sets[at].filter(keys, Within::None, &sets[..at])),
+        );
+    }
     // A hash table of millions would grow in one step, without a pulse.
     let mut seen = BTreeSet::new();
     let members = sets.iter().flat_map(move |set| set.iter(keys)).inspect(|_| runtime::pulse::work(8));

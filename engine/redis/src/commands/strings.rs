@@ -99,7 +99,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("2.6.0", "Sets a key that expires after milliseconds")
         .short()
         .overwrites(|_| true)
-        .mark(Mark::ChangesLittle)
+        .brief_up_to(3)
         .work(16, Light, |job| set_ex(job, Unit::Milliseconds)),
     row("set", -3, "write denyoom", "RW access update variable_flags")
         .since("1.0.0", "Sets a key")
@@ -115,7 +115,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("2.0.0", "Sets a key that expires after seconds")
         .short()
         .overwrites(|_| true)
-        .mark(Mark::ChangesLittle)
+        .brief_up_to(3)
         .work(18, Light, |job| set_ex(job, Unit::Seconds)),
     row("setnx", 3, "write denyoom fast", "OW insert")
         .since("1.0.0", "Sets a key that does not exist")

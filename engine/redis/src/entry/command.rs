@@ -288,15 +288,17 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Whether it has a list of several keys or calls.
+    /// Whether it has a list of keys or calls that is long enough to be prefetched.
     #[doc(hidden)]
     #[inline]
     pub fn has_several_keys(&self) -> bool {
         match self {
-            Command::MSet { pairs } => pairs.len() > 2,
-            Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.len() > 1,
-            Command::Batch(batch) => batch.len() > 1,
-            Command::Call(call) => Registry::spec(call.number).is_some_and(|spec| !spec.keys.is_one()),
+            Command::MSet { pairs } => pairs.len() > 4,
+            Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.len() > 2,
+            Command::Batch(batch) => batch.len() > 2,
+            Command::Call(call) => {
+                call.args.len() > 4 && Registry::spec(call.number).is_some_and(|spec| spec.keys.is_list())
+            }
             Command::Evict { .. } | Command::Prune { .. } | Command::Limited { .. } => true,
             _ => false,
         }

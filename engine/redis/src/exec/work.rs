@@ -106,6 +106,7 @@ impl<'j> Job<'j> {
     }
 
     /// The collection under the first argument, empty if there is none; the keys; and where the reply goes.
+    #[inline(always)] // the caller decodes into its own variable
     pub(crate) fn view<C: Collection>(&mut self) -> Result<(C, &dyn Keyspace, &mut Vec<u8>), Stop> {
         let at = self.key_in(1)?;
         let (keys, out) = self.read()?;
@@ -113,6 +114,7 @@ impl<'j> Job<'j> {
     }
 
     /// Like `view`, for changing, with the key to save the collection under.
+    #[inline(always)] // the caller decodes into its own variable
     pub(crate) fn edit<C: Collection>(
         &mut self,
     ) -> Result<(C, KeyIn<'j>, &mut dyn Keyspace, &mut Vec<u8>), Stop> {

@@ -316,20 +316,24 @@ pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 
 /// A command on one key, or on several that must be in one slot.
 pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
-    let keys = ask.row.keys;
-    if keys.is_one() && ask.row.blocks.is_none() && ask.args[1].len() <= KEY_BYTES_MAX {
-        let Some(command) = ask.command() else { return Plan::Done };
-        return match ask.view.sole_group() {
-            Some(group) => Plan::One(Request { group, slot: 0, command }),
-            None => ask.at_slot(key_slot(ask.args[1]), command),
-        };
+    if !ask.row.keys.is_one() || ask.row.blocks.is_some() || ask.args[1].len() > KEY_BYTES_MAX {
+        return on_any_keys(ask);
     }
-    let mut places = keys.places(ask.args);
+    let group = ask.view.sole_group();
+    let Some(command) = ask.command() else { return Plan::Done };
+    match group {
+        Some(group) => Plan::One(Request { group, slot: 0, command }),
+        None => ask.at_slot(key_slot(ask.args[1]), command),
+    }
+}
+
+#[inline(never)] // a command on one key then saves few registers
+fn on_any_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
+    let mut places = ask.row.keys.places(ask.args);
     let Some(first) = places.next() else {
         return if ask.command().is_some() { syntax_error(ask.out) } else { Plan::Done };
     };
-    let key = ask.args[first];
-    let slot = key_slot(key);
+    let slot = if ask.view.sole_group().is_some() { 0 } else { key_slot(ask.args[first]) };
     if ask.args[first].len() > KEY_BYTES_MAX || places.clone().any(|at| ask.args[at].len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
     }
@@ -389,7 +393,7 @@ impl<'a> Ask<'a, '_> {
     }
 
     /// The command for groups, in its shortest form. `None`: it is refused, and the error is written.
-    #[inline]
+    #[inline(always)] // its result would travel through memory
     pub(crate) fn command(&mut self) -> Option<Command<'a>> {
         if self.session.db == 0
             && let Some(plain) = self.row.plain
@@ -402,7 +406,14 @@ impl<'a> Ask<'a, '_> {
     }
 
     /// The command as a call with these of its arguments. `None`: it is refused, and the error is written.
+    #[inline(always)] // its result would travel through memory
     pub(crate) fn call(&mut self, args: List<'a>) -> Option<Call<'a>> {
+        let (dialect, number, writes) = self.check()?;
+        Some(Call { writes, ..Call::writing(dialect, self.session.db, number, args) })
+    }
+
+    /// Checks the arguments, and returns the call's dialect, its number, and whether it writes.
+    fn check(&mut self) -> Option<(Dialect, u16, bool)> {
         let (number, work) = self.row.work.expect("a command on keys has a number");
         let level = self.view.level();
         if let Err(words) = check_at(level, self.row.name, work, self.args) {
@@ -414,8 +425,7 @@ impl<'a> Ask<'a, '_> {
             return None;
         }
         let twin = crate::exec::screen::reading_twin(Dialect::at(level), self.row, self.args);
-        let (number, writes) = (twin.unwrap_or(number), self.row.writes() && twin.is_none());
-        Some(Call { writes, ..Call::writing(Dialect::at(level), self.session.db, number, args) })
+        Some((Dialect::at(level), twin.unwrap_or(number), self.row.writes() && twin.is_none()))
     }
 
     /// Whether some keys are outside the group of a slot. `None`: they are refused, and the error is written.

@@ -120,6 +120,8 @@ impl Row {
         /// With a reply that is always a status, a number or an error.
         pub(crate) short() => operation.spec.has_short_reply = |_| true;
         // Each of these sets a field that is described where it is declared.
+        pub(crate) on_field_at(place: usize) => operation.spec.field_at = Some(place);
+        pub(crate) brief_up_to(args: usize) => operation.spec.brief_args_max = args;
         pub(crate) short_if(test: ByArgs<bool>) => operation.spec.has_short_reply = test;
         pub(crate) reading_twin(number: u16) => operation.spec.reading_twin = Some(number);
         pub(crate) overwrites(test: ByArgs<bool>) => operation.spec.overwrites = Some(test);

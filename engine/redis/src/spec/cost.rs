@@ -41,8 +41,8 @@ pub(crate) enum Cost {
     Removes,
     /// It rebuilds a list without some of its elements.
     Filters,
-    /// It builds a value from others.
-    Stores,
+    /// It builds a value from others, and stores it under the key at this place behind its name.
+    Stores(usize),
     /// It gives a value another name.
     Renames,
     /// It gives all values other names.

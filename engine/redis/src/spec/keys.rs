@@ -100,6 +100,21 @@ impl Keys {
         (self.first, self.last) == (1, 1) && self.finder.is_none()
     }
 
+    /// Whether the command takes any number of keys in a row.
+    pub(crate) fn is_list(&self) -> bool {
+        self.last < 0 || matches!(self.movable, [Movable::Counted(..)])
+    }
+
+    /// The place of the first key, if that does not depend on the arguments.
+    #[inline]
+    pub(crate) fn first_place(&self) -> Option<i8> {
+        match (self.first, self.movable) {
+            (first @ 1.., _) => Some(first),
+            (_, [Movable::Counted(count_at, _)]) => Some(count_at + 1),
+            _ => None,
+        }
+    }
+
     /// The keys among a command's arguments.
     pub fn of<'a>(self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + Clone {
         self.places(args).map(|at| args[at])

@@ -53,8 +53,6 @@ pub(crate) enum Mark {
     ForTools,
     /// It reads one key, and goes through the value's bytes at most once for each argument.
     ReadsLinearly,
-    /// It changes one string, or one element for each argument, though Redis does not call it fast.
-    ChangesLittle,
 }
 
 /// What a user needs rights to, besides the command and its keys.
@@ -103,6 +101,8 @@ pub struct Spec {
     /// Its [`Mark`]s, as bits.
     pub(crate) marks: u16,
     pub(crate) cost: Cost,
+    /// A short call with up to this many arguments needs no task, whatever its cost and its flags say. A read must then have one key.
+    pub(crate) brief_args_max: usize,
     /// The number of a reading command that replaces it wherever that one accepts the arguments.
     pub(crate) reading_twin: Option<u16>,
     /// Whether its reply is surely a status, a number or an error.
@@ -136,6 +136,7 @@ impl Spec {
             level: Level::FIRST,
             marks: 0,
             cost: Cost::Unknown,
+            brief_args_max: 0,
             reading_twin: None,
             has_short_reply: |_| false,
             overwrites: None,

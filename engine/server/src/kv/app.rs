@@ -7,7 +7,6 @@ use node::app::bundle::Bundle;
 use node::app::rounds::{RoundBundle, Shares};
 use node::base::serial::Serial;
 use raft::EntryId;
-use redis::codec::FirstKey;
 use redis::codec::staged_id;
 use redis::cross_group::{Reach, Step, StepAction, look_at_loans};
 use redis::notice::{Notice, Tuning};
@@ -33,7 +32,8 @@ use crate::relayed;
 use crate::setup::RedisSetup;
 use node::app::{
     Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
-    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Ran, RoomFor, Status, Stored, Verdict,
+    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Pending, Ran, RoomFor, Status, Stored,
+    Verdict,
 };
 use node::base::level::{BUNDLES, ESTIMATES, Level, SAVED_SIZES};
 
@@ -460,17 +460,26 @@ impl Kv {
             .or_else(|| self.lacks_counters().then(|| Bundle::into_logged(Bundle::encode(0, &[]))))
     }
 
-    /// Bounds the cost of a write. The entries that are not applied yet add at most `pending` bytes to a key.
-    fn screen(&self, command: &Command<'_>, pending: u64) -> Verdict {
+    /// Bounds the cost of a write.
+    fn screen(&self, command: &Command<'_>, pending: Pending<'_>) -> Verdict {
         let size_of = |db, key: &[u8]| {
-            let look =
-                || self.stored(self.databases.position(db, key), key).map(Size::of).unwrap_or_default();
-            self.store.resident_only(look).unwrap_or(Size::UNKNOWN)
+            let position = self.databases.position(db, key);
+            let look = || self.stored(position, key).map(Size::of).unwrap_or_default();
+            // Results go by their names alone, since a key may change its database.
+            Size {
+                result: pending.result_of(position.in_order().cursor()),
+                ..self.store.resident_only(look).unwrap_or(Size::UNKNOWN)
+            }
         };
-        let screen =
-            Screen { size_of: &size_of, pending, limits: self.tuning.limits, level: self.tuning.level };
+        let screen = Screen {
+            size_of: &size_of,
+            pending: pending.growth,
+            limits: self.tuning.limits,
+            level: self.tuning.level,
+        };
         match screen.verdict(command.clone()) {
             screen::Verdict::Append { entry, growth } => Verdict::Append { entry, growth },
+            screen::Verdict::Stores { key, bytes } => Verdict::Stores { key: key.cursor(), bytes },
             screen::Verdict::Decide(command) => Verdict::Decide(command),
         }
     }
@@ -603,21 +612,27 @@ impl Kv {
         if !has_many_keys && !has_many_parts {
             return;
         }
-        let firsts: SmallVec<[_; PREFETCHED_MAX]> = requests.filter_map(redis::codec::first_key).collect();
-        if has_many_keys {
-            let prefetched = &mut self.last_key.borrow_mut().prefetched;
-            prefetched.clear();
-            let spot_of = |&FirstKey { db, key, .. }| {
-                self.store.spot(&map_key(prefetched.add(key).within(self.databases.space(db)), key))
-            };
-            self.store.touch(firsts.iter().map(spot_of).collect());
+        let (mut recent, mut on_fields) =
+            (self.recent_keys.borrow_mut(), SmallVec::<[_; PREFETCHED_MAX]>::new());
+        recent.clear();
+        for request in requests {
+            let Some(first) = redis::codec::first_key(request) else { continue };
+            recent.expect(self.databases.space(first.db), first.key);
+            if has_many_parts && first.field.is_some() {
+                on_fields.push(first);
+            }
         }
-        if has_many_parts {
-            self.store.touch(self.spots_of_fields(&firsts));
+        if has_many_keys {
+            self.store.touch(recent.expected().map(|key| self.store.spot(key)).collect());
+        }
+        drop(recent);
+        if !on_fields.is_empty() {
+            self.store.touch(self.spots_of_fields(&on_fields));
+            self.recent_keys.borrow_mut().rewind();
         }
     }
 
-    /// Prefetches all keys of a command that has several.
+    /// Prefetches all keys of a command that may have many.
     fn prefetch_keys(&self, command: &Command<'_>) {
         if command.has_several_keys() {
             self.prefetch_named(|name| command.for_each_key(name));

@@ -1,7 +1,6 @@
 //! The saved form of keys and their values.
 
 use std::num::NonZeroU64;
-use std::ops::Range;
 
 use redis::{Type, Value};
 use smallvec::SmallVec;
@@ -55,74 +54,6 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     long.extend_from_slice(&place[..at]);
     long.extend_from_slice(key);
     MapKey::from_vec(long)
-}
-
-/// The map's form of the last key used, so that a command that reads and writes a key hashes it only once.
-#[derive(Debug)]
-pub(super) struct LastKey {
-    position: Position,
-    /// Eight bytes that end with the saved position, and the key.
-    bytes: Vec<u8>,
-    pub(super) prefetched: PrefetchedKeys,
-}
-
-impl Default for LastKey {
-    fn default() -> LastKey {
-        LastKey { position: Position::END, bytes: vec![0; 8], prefetched: PrefetchedKeys::default() }
-    }
-}
-
-impl LastKey {
-    /// The position of a key in a space, and its key of the map.
-    #[inline]
-    #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
-    pub(super) fn locate(&mut self, space: u16, key: &[u8]) -> (Position, &[u8]) {
-        if self.position.space() != Some(space) || self.bytes[8..] != *key {
-            self.bytes.truncate(8);
-            self.bytes.extend_from_slice(key);
-            self.position = self.prefetched.take(key).unwrap_or_else(|| Position::of(key)).within(space);
-            self.bytes[..8].copy_from_slice(&self.position.cursor().to_be_bytes());
-        }
-        (self.position, &self.bytes[8 - self.position.to_saved_start().1..])
-    }
-}
-
-/// The keys of the next requests with their positions in space 0, so that a key which is prefetched is hashed once.
-#[derive(Debug, Default)]
-pub(super) struct PrefetchedKeys {
-    bytes: Vec<u8>,
-    keys: Vec<(Range<usize>, Position)>,
-    taken: usize,
-}
-
-impl PrefetchedKeys {
-    /// A search looks this far, since a request may not look its key up.
-    const SEARCHED: usize = 2;
-    /// A longer key is hashed again, and takes no memory here.
-    const KEY_BYTES_MAX: usize = 256;
-
-    pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.keys.clear();
-        self.taken = 0;
-    }
-
-    #[inline]
-    pub(super) fn add(&mut self, key: &[u8]) -> Position {
-        let (position, start) = (Position::of(key), self.bytes.len());
-        if key.len() <= Self::KEY_BYTES_MAX {
-            self.bytes.extend_from_slice(key);
-            self.keys.push((start..self.bytes.len(), position));
-        }
-        position
-    }
-
-    #[inline]
-    fn take(&mut self, key: &[u8]) -> Option<Position> {
-        let mut next = self.keys[self.taken..].iter().take(Self::SEARCHED);
-        self.taken += next.position(|(bytes, _)| self.bytes[bytes.clone()] == *key)? + 1;
-        Some(self.keys[self.taken - 1].1)
-    }
 }
 
 /// The head of an entry.

@@ -107,7 +107,7 @@ impl Keyspace for Kv {
         let may_expire = self.databases.first_due != Position::END;
         let expires = expires.or_before(|| may_expire.then(|| self.value(db, key)?.expires)?);
         self.changed(db, key);
-        let (position, located) = self.last_key.get_mut().locate(self.databases.space(db), key);
+        let (position, located) = self.recent_keys.get_mut().locate(self.databases.space(db), key);
         let (weight, owned) = Owned::weighed(key, Value { kind, bytes, expires });
         let (before, old) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
             match seen.map(|seen| seen.and_then(saved_value)) {
@@ -172,7 +172,8 @@ impl Keyspace for Kv {
         if let (Some(_), Drawing::Alone(partition), ..=redis::KEY_BYTES_MAX) =
             (&self.databases.counters, &mut self.drawing, key.len())
         {
-            *partition = partition_of(self.last_key.get_mut().locate(self.databases.space(db), key).0.slot());
+            *partition =
+                partition_of(self.recent_keys.get_mut().locate(self.databases.space(db), key).0.slot());
         }
     }
 
@@ -378,7 +379,7 @@ impl Keyspace for Kv {
 impl Kv {
     /// The position of a key that the running command may have looked up.
     pub(super) fn position_of(&self, db: u8, key: &[u8]) -> Position {
-        self.last_key.borrow_mut().locate(self.databases.space(db), key).0
+        self.recent_keys.borrow_mut().locate(self.databases.space(db), key).0
     }
 
     /// Where the store has a key.
@@ -388,7 +389,7 @@ impl Kv {
     }
 
     /// The value of a key. Records the use of the key, for eviction.
-    #[inline]
+    #[inline(always)] // its result would travel through memory
     fn used(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
         let (position, value) = self.found(db, key)?;
         self.note_use(position);
@@ -396,10 +397,10 @@ impl Kv {
     }
 
     /// The position and the value of a key, unless it has expired.
-    #[inline]
+    #[inline(always)] // its result would travel through memory
     fn found(&self, db: u8, key: &[u8]) -> Option<(Position, Value<'_>)> {
-        let mut last_key = self.last_key.borrow_mut();
-        let (position, map_key) = last_key.locate(self.databases.space(db), key);
+        let mut recent_keys = self.recent_keys.borrow_mut();
+        let (position, map_key) = recent_keys.locate(self.databases.space(db), key);
         let stored = self.store.get(map_key).ok()?;
         let found = stored.and_then(saved_value).filter(|found| self.databases.is_alive(found.expires));
         self.last_found.set(Some(found.is_some()));

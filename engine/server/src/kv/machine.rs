@@ -4,13 +4,13 @@ use super::counting::Counting;
 use super::counts::Counts;
 use super::databases::Databases;
 use super::drawing::Drawing;
-use super::entry::LastKey;
 use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::function_counts::FunctionCounts;
 use super::locks::Locking;
 use super::moving::Export;
 use super::parts::Sweep;
+use super::recent_keys::RecentKeys;
 use super::round::Round;
 use super::watches::Watches;
 use net::resp::reply;
@@ -31,7 +31,7 @@ pub(super) const TOUCHED_MAX: usize = 256;
 #[derive(Debug)]
 pub struct Kv {
     pub(super) store: Store,
-    pub(super) last_key: RefCell<LastKey>,
+    pub(super) recent_keys: RefCell<RecentKeys>,
     pub(super) counts: Counts,
     pub(super) counting: Counting,
     pub(super) databases: Databases,
@@ -119,7 +119,7 @@ impl Kv {
             statistics: Statistics::default(),
             discarded: None,
             group: OfGroup::default(),
-            last_key: RefCell::default(),
+            recent_keys: RefCell::default(),
             counts,
             counting: Counting::default(),
             databases: Databases::default(),

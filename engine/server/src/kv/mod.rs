@@ -25,6 +25,7 @@ pub(crate) mod moving;
 pub(crate) mod partitions;
 mod parts;
 mod pruning;
+mod recent_keys;
 mod released;
 pub(crate) mod removals;
 pub(crate) mod round;

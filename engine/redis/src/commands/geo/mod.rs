@@ -15,7 +15,7 @@ use crate::data::types::{Collection, SortedSet};
 use crate::exec::work::Job;
 use crate::front::table::Row;
 use crate::spec::Cost::{Light, Shows, Stores, Unknown};
-use crate::spec::{Keys, Mark};
+use crate::spec::Keys;
 use search::{STORE_BEHIND_MEMBER, STORE_BEHIND_POINT, search};
 use sphere::Point;
 
@@ -30,19 +30,21 @@ pub(super) const ROWS: &[Row] = &[
         .flags("write denyoom")
         .keys(Keys::ONE, "RW update")
         .short()
-        .mark(Mark::ChangesLittle)
+        .brief_up_to(usize::MAX)
+        .on_field_at(2)
         .work(212, Light, add),
     row("geodist", -4, "3.2.0", "The distance between two places")
-        .mark(Mark::ReadsLinearly)
+        .brief_up_to(usize::MAX)
+        .on_field()
         .work(213, Light, distance),
-    row("geohash", -2, "3.2.0", "The standard geohashes of places").mark(Mark::ReadsLinearly).work(
+    row("geohash", -2, "3.2.0", "The standard geohashes of places").brief_up_to(usize::MAX).on_field().work(
         214,
         Light,
         |job| {
             each_place(job, |out, point, _| value(point.map(Point::text).as_ref().map(|text| &text[..]), out))
         },
     ),
-    row("geopos", -2, "3.2.0", "The coordinates of places").mark(Mark::ReadsLinearly).work(
+    row("geopos", -2, "3.2.0", "The coordinates of places").brief_up_to(usize::MAX).on_field().work(
         215,
         Light,
         |job| each_place(job, write_point),
@@ -58,12 +60,16 @@ pub(super) const ROWS: &[Row] = &[
         .keys(STORE_BEHIND_MEMBER, MAY_STORE)
         .reading_twin(219)
         .work(218, Unknown, search),
-    row("georadiusbymember_ro", -5, "3.2.10", "Finds the places around a place").work(219, Shows, search),
-    row("geosearch", -7, "6.2.0", "Finds the places in a circle or a box").work(220, Shows, search),
+    row("georadiusbymember_ro", -5, "3.2.10", "Finds the places around a place")
+        .on_field()
+        .work(219, Shows, search),
+    row("geosearch", -7, "6.2.0", "Finds the places in a circle or a box")
+        .on_field_at(1)
+        .work(220, Shows, search),
     row("geosearchstore", -8, "6.2.0", "Stores the places in a circle or a box")
         .flags("write denyoom")
         .keys(Keys::TWO, "OW update; RO access")
-        .work(221, Stores, search),
+        .work(221, Stores(0), search),
 ];
 
 fn point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Stop> {

@@ -28,19 +28,24 @@ pub(super) const ROWS: &[Row] = &[
     row("pfadd", -2, "write denyoom fast", "Adds elements to a HyperLogLog")
         .keys(Keys::ONE, "RW insert")
         .short()
+        .brief_up_to(usize::MAX)
         .work(208, ExtendsSketch, add),
     row("pfcount", -2, "readonly", "Estimates the distinct elements of HyperLogLogs")
         .keys(Keys::ALL, "RW access")
         .mark(Mark::PausedAsWrite)
+        .brief_up_to(1)
         .work(209, Light, count),
     row("pfmerge", -2, "write denyoom", "Adds HyperLogLogs to another one")
         .keys(Keys::ALL, "RW access insert; RO access")
-        .work(210, Stores, merge),
+        .work(210, Stores(0), merge),
     row("pfdebug", 3, "write denyoom admin", "Shows or changes the encoding of a HyperLogLog")
         .keys(Keys::SECOND, "RW access")
         .work(211, Unknown, debug),
     Row { front: self_test, ..row("pfselftest", 1, "admin", "Tests the encodings and the estimate") },
 ];
+
+/// Up to this many elements are added to a sparse sketch without unpacking all of its registers.
+const FEW_ELEMENTS_MAX: usize = 16;
 
 fn open<'k>(keys: &'k dyn Keyspace, (db, key): KeyIn<'_>) -> Result<Sketch<'k>, Stop> {
     Ok(Sketch::open(keys.string(db, key)?.map(StoredString::for_parsing))?)
@@ -77,6 +82,11 @@ fn add(job: &mut Job<'_>) -> Result<(), Stop> {
         }
         if has_changed {
             keys.write_at(db, key, CACHE.start, &cache);
+        }
+    } else if (1..=FEW_ELEMENTS_MAX).contains(&places.len()) {
+        if let Some(string) = sketch.raised(places)? {
+            keys.put(db, key, &string, Expires::AsBefore);
+            has_changed = true;
         }
     } else {
         let (mut registers, _) = union(keys, db, &[key])?;

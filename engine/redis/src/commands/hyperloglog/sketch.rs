@@ -33,8 +33,11 @@ thread_local! {
     static COUNTS: RefCell<Vec<Option<(u128, i64)>>> = RefCell::new(vec![None; REMEMBERED]);
 }
 
+/// The index of a register, and a value for it.
+type Register = (usize, u8);
+
 /// The register that an element falls into, and the value that it asks for.
-pub(super) fn place(element: &[u8]) -> (usize, u8) {
+pub(super) fn place(element: &[u8]) -> Register {
     let hash = murmur2::murmur64a(element, HASH_SEED);
     let zeros = (hash >> INDEX_BITS).trailing_zeros().min(64 - INDEX_BITS);
     (usize::try_from(hash % REGISTERS as u64).expect("14 bits"), u8::try_from(zeros + 1).expect("at most 51"))
@@ -151,16 +154,55 @@ impl<'a> Sketch<'a> {
     }
 
     /// The offset and the bytes that raise a register of a dense sketch. `None`: it is high enough.
-    pub(super) fn patch(self, (index, rank): (usize, u8)) -> Option<(usize, [u8; 3])> {
+    pub(super) fn patch(self, (index, rank): Register) -> Option<(usize, [u8; 3])> {
         let offset = HEADER_BYTES + index / 4 * 3;
         let mut four = unpack(&self.0[offset..]);
         (std::mem::replace(&mut four[index % 4], rank) < rank).then(|| (offset, pack(&four)))
     }
 
+    /// A sparse sketch with some registers raised. `None`: all are high enough.
+    pub(super) fn raised(
+        self,
+        places: impl Iterator<Item = Register>,
+    ) -> Result<Option<Vec<u8>>, &'static str> {
+        let runs = self.runs()?;
+        let (mut used, mut end, mut has_changed) = (Vec::with_capacity(runs.len()), 0, false);
+        for Run { rank, len } in runs {
+            if rank > 0 {
+                used.extend((end..end + len).map(|index| (index, rank)));
+            }
+            end += len;
+        }
+        for (index, rank) in places {
+            match used.binary_search_by_key(&index, |(index, _)| *index) {
+                Ok(at) if used[at].1 >= rank => continue,
+                Ok(at) => used[at].1 = rank,
+                Err(at) => used.insert(at, (index, rank)),
+            }
+            has_changed = true;
+        }
+        Ok(has_changed.then(|| {
+            let mut out = self.stale_header();
+            if write_sparse(used.iter().copied(), &mut out) {
+                return out;
+            }
+            let mut registers = vec![0; REGISTERS];
+            used.into_iter().for_each(|(index, rank)| registers[index] = rank);
+            self.with(&registers, false)
+        }))
+    }
+
+    /// Its header with a stale cache, and room for a few more runs.
+    fn stale_header(self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.0.len() + HEADER_BYTES);
+        out.extend(self.0[..CACHE.start].iter().chain(&self.stale_cache()));
+        out
+    }
+
     /// A string with this header, its cache stale, and other registers. It is sparse if that is allowed and they fit.
     pub(super) fn with(self, registers: &[u8], may_be_sparse: bool) -> Vec<u8> {
-        let mut out = [&self.0[..CACHE.start], &self.stale_cache()].concat();
-        let is_sparse = may_be_sparse && write_sparse(registers, &mut out);
+        let mut out = self.stale_header();
+        let is_sparse = may_be_sparse && write_sparse(used_of(registers), &mut out);
         if !is_sparse {
             out.resize(DENSE_BYTES, 0);
             let places = out[HEADER_BYTES..].as_chunks_mut().0.iter_mut();
@@ -180,22 +222,30 @@ fn pack(four: &[u8]) -> [u8; 3] {
     [four[0] | four[1] << 6, four[1] >> 2 | four[2] << 4, four[2] >> 4 | four[3] << 2]
 }
 
-/// False: the registers do not fit.
-fn write_sparse(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
-    while let Some(&rank) = registers.first() {
-        // Most registers are zero, and are skipped 16 at a time.
-        let skipped = 16 * registers.chunks_exact(16).take_while(|chunk| **chunk == [0; 16]).count();
-        let most = if rank == 0 { REGISTERS } else { 4 };
-        let len = skipped + registers[skipped..].iter().take(most).take_while(|next| **next == rank).count();
-        let [low, high, ..] = (len - 1).to_le_bytes();
-        match rank {
-            0 if len <= 64 => out.push(low),
-            0 => out.extend([0x40 | high, low]),
-            1..=SPARSE_RANK_MAX => out.push(0x80 | (rank - 1) << 2 | low),
-            _ => return false,
+/// The registers that are not zero. Most are, and are skipped 16 at a time.
+fn used_of(registers: &[u8]) -> impl Iterator<Item = Register> {
+    let chunks = (0..).step_by(16).zip(registers.as_chunks::<16>().0).filter(|(_, chunk)| **chunk != [0; 16]);
+    chunks.flat_map(|(start, chunk)| (start..).zip(*chunk)).filter(|(_, rank)| *rank > 0)
+}
+
+/// Writes the shortest runs for the ascending registers that are not zero. False: they do not fit.
+fn write_sparse(used: impl Iterator<Item = Register>, out: &mut Vec<u8>) -> bool {
+    let write_zeros = |len: usize, out: &mut Vec<u8>| match len.checked_sub(1).map(usize::to_le_bytes) {
+        None => {}
+        Some([low @ ..64, 0, ..]) => out.push(low),
+        Some([low, high, ..]) => out.extend([0x40 | high, low]),
+    };
+    let (mut end, mut last_rank) = (0, 0);
+    for (index, rank) in used {
+        write_zeros(index - end, out);
+        match out.last_mut() {
+            _ if rank > SPARSE_RANK_MAX => return false,
+            Some(run) if (index, rank) == (end, last_rank) && *run & 3 < 3 => *run += 1,
+            _ => out.push(0x80 | (rank - 1) << 2),
         }
-        registers = &registers[len..];
+        (end, last_rank) = (index + 1, rank);
     }
+    write_zeros(REGISTERS - end, out);
     out.len() <= SPARSE_BYTES_MAX
 }
 
@@ -274,6 +324,34 @@ mod tests {
         let mut registers = [0; REGISTERS];
         registers[7] = SPARSE_RANK_MAX + 1;
         assert_eq!(Sketch(EMPTY).with(&registers, true).len(), DENSE_BYTES);
+    }
+
+    #[test]
+    fn raising_runs_gives_the_bytes_that_raising_registers_does() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for (indexes, rank_max) in
+            [(0..40, 2), (REGISTERS - 200..REGISTERS, 3), (0..REGISTERS, 33), (0..REGISTERS, 9)]
+        {
+            let (mut string, mut registers) = (EMPTY.to_vec(), vec![0; REGISTERS]);
+            for _ in 0..150 {
+                let places = [(); 16].map(|()| (rng.usize(indexes.clone()), rng.u8(1..=rank_max)));
+                let has_changed = places.iter().any(|(index, rank)| registers[*index] < *rank);
+                places.iter().for_each(|(index, rank)| registers[*index] = registers[*index].max(*rank));
+                let raised = Sketch(&string).raised(places.into_iter()).unwrap();
+                assert_eq!(raised, has_changed.then(|| Sketch(&string).with(&registers, true)));
+                string = raised.unwrap_or(string);
+                if Sketch(&string).is_dense() {
+                    break;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn runs_keep_their_released_bytes() {
+        let places = (64..70).map(|index| (index, 1)).chain([(70, 32), (136, 2), (REGISTERS - 1, 2)]);
+        let string = Sketch(EMPTY).raised(places).unwrap().unwrap();
+        assert_eq!(string[HEADER_BYTES..], [0x3f, 0x83, 0x81, 0xfc, 0x40, 0x40, 0x84, 0x7f, 0x75, 0x84]);
     }
 
     #[test]

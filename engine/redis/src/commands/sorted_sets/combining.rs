@@ -1,6 +1,7 @@
 //! Unions, intersections and differences of sorted sets, and of sets as if each member had the score 1.
 
-use std::collections::BTreeMap;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
 
 use super::row;
 use crate::SYNTAX;
@@ -29,16 +30,16 @@ pub(in crate::commands) const ROWS: &[Row] = &[
     shows("zdiff", "6.2.0", "The members that only the first sorted set has")
         .work(147, Shows, |job| show(job, Operation::Difference)),
     stores("zdiffstore", "6.2.0", "Stores the difference of sorted sets")
-        .work(148, Stores, |job| store(job, Operation::Difference)),
+        .work(148, Stores(0), |job| store(job, Operation::Difference)),
     shows("zinter", "6.2.0", "The members that all sorted sets have")
         .work(149, Shows, |job| show(job, Operation::Intersection)),
     shows("zintercard", "7.0.0", "How many members all sorted sets have").work(150, Light, count_common),
     stores("zinterstore", "2.0.0", "Stores the intersection of sorted sets")
-        .work(151, Stores, |job| store(job, Operation::Intersection)),
+        .work(151, Stores(0), |job| store(job, Operation::Intersection)),
     shows("zunion", "6.2.0", "The members that any sorted set has")
         .work(152, Shows, |job| show(job, Operation::Union)),
     stores("zunionstore", "2.0.0", "Stores the union of sorted sets")
-        .work(153, Stores, |job| store(job, Operation::Union)),
+        .work(153, Stores(0), |job| store(job, Operation::Union)),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +66,10 @@ struct Input {
 }
 
 impl Input {
+    fn len(&self) -> usize {
+        self.sorted.len() + self.plain.len()
+    }
+
     fn score(&self, keys: &dyn Keyspace, member: &[u8]) -> Option<f64> {
         Some(
             self.sorted.score(keys, member).or_else(|| self.plain.contains(keys, member).then_some(1.0))?
@@ -143,12 +148,11 @@ impl<'j> Combination<'j> {
             }
             inputs.push(input);
         }
-        let len = |input: &Input| input.sorted.len() + input.plain.len();
         if self.operation != Operation::Difference {
-            inputs.sort_by_key(len);
+            inputs.sort_by_key(Input::len);
         }
         if self.operation == Operation::Union {
-            keys.limits().reserve(inputs.iter().map(|input| len(input) as u64 * UNITED_BYTES).sum())?;
+            keys.limits().reserve(inputs.iter().map(|input| input.len() as u64 * UNITED_BYTES).sum())?;
         }
         Ok(inputs)
     }
@@ -169,7 +173,9 @@ impl<'j> Combination<'j> {
                 Some((member, score?))
             })),
             Operation::Union => {
-                let mut all = BTreeMap::new();
+                // A table that had to grow would do so in one step, without a pulse.
+                let len = inputs.iter().map(Input::len).sum();
+                let mut all = IndexMap::with_capacity_and_hasher(len, RandomState::default());
                 all.extend(first.inspect(|_| runtime::pulse::work(4)));
                 for (member, score) in others.iter().flat_map(|other| other.iter(keys)) {
                     runtime::pulse::work(4);

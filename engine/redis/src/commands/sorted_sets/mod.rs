@@ -38,83 +38,85 @@ const fn pops_blocking(name: &'static str) -> Row {
         .blocks(|args| Ok(Pop::one(Dialect::Redis8, args, Front)?.wants(&Want::Member)))
 }
 
-pub(super) const ROWS: &[Row] =
-    &[
-        row("bzmpop", -5, "write blocking movablekeys", TAKES)
-            .on(Keys::COUNTED)
-            .since("7.0.0", "Takes members from the first sorted set that has some, or waits")
-            .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Member)))
-            .mark(Mark::PopsMembers)
-            .work(119, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
-        pops_blocking("bzpopmax").since("5.0.0", "Takes the highest member, or waits for one").work(
-            120,
-            Takes,
-            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
-        ),
-        pops_blocking("bzpopmin").since("5.0.0", "Takes the lowest member, or waits for one").work(
-            121,
-            Takes,
-            |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
-        ),
-        row("zadd", -4, GROWS_FAST, "RW update")
-            .since("1.2.0", "Adds members, or sets their scores")
-            .no_op(no_ops::add_scored)
-            .on_scored_member()
-            .short()
-            .work(122, Light, |job| add(job, Adding::default())),
-        row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").work(
-            123,
-            Light,
-            length::<SortedSet>,
-        ),
-        row("zincrby", 4, GROWS_FAST, "RW access update")
-            .since("1.2.0", "Adds to the score of a member")
-            .on_scored_member()
-            .short()
-            .work(124, Light, |job| add(job, Adding { increments: true, ..Adding::default() })),
-        row("zmpop", -4, "write movablekeys", TAKES)
-            .on(Keys::COUNTED_FIRST)
-            .since("7.0.0", "Takes members from the first sorted set that has some")
-            .work(125, Takes, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
-        row("zmscore", -3, READS_FAST, "RO access").since("6.2.0", "The scores of members").work(
-            126,
-            Light,
-            |job| scores(job, true),
-        ),
-        row("zpopmax", -2, WRITES_FAST, TAKES)
-            .since("5.0.0", "Takes the highest members")
-            .no_op(no_ops::pop_scored)
-            .work(127, Pops, |job| pop(job, Back)),
-        row("zpopmin", -2, WRITES_FAST, TAKES)
-            .since("5.0.0", "Takes the lowest members")
-            .no_op(no_ops::pop_scored)
-            .work(128, Pops, |job| pop(job, Front)),
-        row("zrandmember", -2, READS, "RO access")
-            .tips(RANDOM)
-            .since("6.2.0", "Random members")
-            .work(129, Unknown, random),
-        row("zrank", -3, READS_FAST, "RO access").since("2.0.0", "How many members are lower than one").work(
-            130,
-            Light,
-            |job| rank(job, Front),
-        ),
-        row("zrem", -3, WRITES_FAST, "RW delete")
-            .since("1.2.0", "Removes members")
-            .short()
-            .work(131, Light, remove),
-        row("zrevrank", -3, READS_FAST, "RO access")
-            .since("2.0.0", "How many members are higher than one")
-            .work(132, Light, |job| rank(job, Back)),
-        row("zscan", -3, READS, "RO access")
-            .tips(RANDOM)
-            .since("2.8.0", "Goes through a sorted set")
-            .work(133, Shows, scan),
-        row("zscore", 3, READS_FAST, "RO access").since("1.2.0", "The score of a member").work(
-            134,
-            Light,
-            |job| scores(job, false),
-        ),
-    ];
+pub(super) const ROWS: &[Row] = &[
+    row("bzmpop", -5, "write blocking movablekeys", TAKES)
+        .on(Keys::COUNTED)
+        .since("7.0.0", "Takes members from the first sorted set that has some, or waits")
+        .blocks(|args| Ok(Pop::many_blocking(Dialect::Redis8, args, ENDS)?.wants(&Want::Member)))
+        .mark(Mark::PopsMembers)
+        .work(119, Takes, |job| pop_any(job, &Pop::many_blocking(job.dialect(), job.args, ENDS)?)),
+    pops_blocking("bzpopmax").since("5.0.0", "Takes the highest member, or waits for one").work(
+        120,
+        Takes,
+        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Back)?),
+    ),
+    pops_blocking("bzpopmin").since("5.0.0", "Takes the lowest member, or waits for one").work(
+        121,
+        Takes,
+        |job| pop_any(job, &Pop::one(job.dialect(), job.args, Front)?),
+    ),
+    row("zadd", -4, GROWS_FAST, "RW update")
+        .since("1.2.0", "Adds members, or sets their scores")
+        .no_op(no_ops::add_scored)
+        .on_scored_member()
+        .short()
+        .work(122, Light, |job| add(job, Adding::default())),
+    row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").work(
+        123,
+        Light,
+        length::<SortedSet>,
+    ),
+    row("zincrby", 4, GROWS_FAST, "RW access update")
+        .since("1.2.0", "Adds to the score of a member")
+        .on_scored_member()
+        .short()
+        .work(124, Light, |job| add(job, Adding { increments: true, ..Adding::default() })),
+    row("zmpop", -4, "write movablekeys", TAKES)
+        .on(Keys::COUNTED_FIRST)
+        .since("7.0.0", "Takes members from the first sorted set that has some")
+        .brief_up_to(3)
+        .work(125, Takes, |job| pop_any(job, &Pop::many(job.args, ENDS)?)),
+    row("zmscore", -3, READS_FAST, "RO access").since("6.2.0", "The scores of members").on_field().work(
+        126,
+        Light,
+        |job| scores(job, true),
+    ),
+    row("zpopmax", -2, WRITES_FAST, TAKES)
+        .since("5.0.0", "Takes the highest members")
+        .no_op(no_ops::pop_scored)
+        .work(127, Pops, |job| pop(job, Back)),
+    row("zpopmin", -2, WRITES_FAST, TAKES)
+        .since("5.0.0", "Takes the lowest members")
+        .no_op(no_ops::pop_scored)
+        .work(128, Pops, |job| pop(job, Front)),
+    row("zrandmember", -2, READS, "RO access")
+        .tips(RANDOM)
+        .since("6.2.0", "Random members")
+        .brief_up_to(1)
+        .work(129, Unknown, random),
+    row("zrank", -3, READS_FAST, "RO access")
+        .since("2.0.0", "How many members are lower than one")
+        .on_field()
+        .work(130, Light, |job| rank(job, Front)),
+    row("zrem", -3, WRITES_FAST, "RW delete")
+        .since("1.2.0", "Removes members")
+        .short()
+        .on_field()
+        .work(131, Light, remove),
+    row("zrevrank", -3, READS_FAST, "RO access")
+        .since("2.0.0", "How many members are higher than one")
+        .on_field()
+        .work(132, Light, |job| rank(job, Back)),
+    row("zscan", -3, READS, "RO access")
+        .tips(RANDOM)
+        .since("2.8.0", "Goes through a sorted set")
+        .work(133, Shows, scan),
+    row("zscore", 3, READS_FAST, "RO access").since("1.2.0", "The score of a member").on_field().work(
+        134,
+        Light,
+        |job| scores(job, false),
+    ),
+];
 
 /// The options of ZADD.
 #[derive(Clone, Copy, Default)]

@@ -41,7 +41,7 @@ pub(in crate::commands) const ROWS: &[Row] = &[
     row("zrangestore", -5, GROWS, "OW update; RO access")
         .on(Keys::TWO)
         .since("6.2.0", "Stores a range of members")
-        .work(140, Stores, store),
+        .work(140, Stores(0), store),
     removes("zremrangebylex", "2.8.9", "Removes the members between two strings")
         .work(141, Removes, |job| remove(job, By::Member)),
     removes("zremrangebyrank", "2.0.0", "Removes the members between two ranks")

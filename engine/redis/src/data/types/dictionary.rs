@@ -23,6 +23,9 @@ const HASH_BITS: u32 = if cfg!(test) { 10 } else { 53 };
 /// The number of fields behind a random hash from which a random field is drawn. The gaps between hashes differ widely.
 const CANDIDATES: usize = 16;
 
+/// Walking past this many fields costs about as much as looking one up.
+const STEPS_PER_LOOKUP: usize = 3;
+
 pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Clone, Debug, Default)]
@@ -30,6 +33,13 @@ pub(super) struct Dictionary {
     len: usize,
     /// Empty in a large one.
     pack: Vec<u8>,
+}
+
+/// In how many of some other collections a member must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Within {
+    All,
+    None,
 }
 
 /// A part: whether another field of this hash follows, the field behind its length, the value.
@@ -41,6 +51,7 @@ struct Element<'p> {
 }
 
 impl<'p> Element<'p> {
+    #[inline(always)] // its result would travel through memory
     fn decode(number: u64, part: &'p [u8]) -> Option<Element<'p>> {
         let mut pack = Pack(part);
         Some(Element { number, part, has_next: pack.number::<u8>()? == 1, pair: (pack.next()?, pack.0) })
@@ -64,6 +75,17 @@ pub fn first_number(field: &[u8]) -> u64 {
 fn chain(parts: Reader<'_>, first: u64) -> impl Iterator<Item = Element<'_>> {
     let at = move |number| Element::decode(number, parts.get(number));
     std::iter::successors(at(first), move |last| last.has_next.then(|| at(last.number + 1))?)
+}
+
+/// The value of a field in the chain from a number on.
+fn find<'p>(parts: Reader<'p>, mut number: u64, field: &[u8]) -> Option<&'p [u8]> {
+    loop {
+        let element = Element::decode(number, parts.get(number))?;
+        if element.pair.0 == field {
+            return Some(element.pair.1);
+        }
+        number = element.has_next.then_some(number + 1)?;
+    }
 }
 
 fn set_has_next(parts: &mut Writer<'_>, number: u64, has_next: bool) {
@@ -158,7 +180,53 @@ impl Dictionary {
         if !self.is_large() {
             return Some(self.locate(field)?.1);
         }
-        Some(chain(parts, first_number(field)).find(|element| element.pair.0 == field)?.pair.1)
+        find(parts, first_number(field), field)
+    }
+
+    /// Its fields that are in all of `others`, or in none.
+    pub(super) fn filter<'a>(
+        &'a self,
+        parts: Reader<'a>,
+        within: Within,
+        others: impl Iterator<Item = (&'a Dictionary, Reader<'a>)>,
+    ) -> Box<dyn Iterator<Item = &'a [u8]> + 'a> {
+        let is_wanted = move |is_there| is_there == (within == Within::All);
+        if !self.is_large() {
+            let others = Vec::from_iter(others);
+            return Box::new(Pack(&self.pack).pairs().map(|(field, _)| field).filter(move |field| {
+                others.iter().all(|(other, parts)| is_wanted(other.get(*parts, field).is_some()))
+            }));
+        }
+        let mut cursors = Vec::from_iter(others.map(|(other, parts)| other.cursor(parts, self.len)));
+        let found =
+            elements(parts, 0).filter(move |element| cursors.iter_mut().all(|has| is_wanted(has(element))));
+        Box::new(found.map(|element| element.pair.0))
+    }
+
+    /// Tells of up to `count` ascending elements of another dictionary whether this one has their fields. All large dictionaries have
+    /// one order, so one of a like size is walked along.
+    fn cursor<'a>(&'a self, parts: Reader<'a>, count: usize) -> impl FnMut(&Element<'_>) -> bool {
+        let mut walk = (self.is_large() && self.len / STEPS_PER_LOOKUP <= count).then(|| parts.walk(0));
+        let mut next = walk.as_mut().and_then(Iterator::next);
+        move |&Element { number, pair: (field, _), .. }| {
+            let first = number & u64::MAX << (63 - HASH_BITS);
+            let Some(walk) = &mut walk else {
+                return if self.is_large() {
+                    find(parts, first, field).is_some()
+                } else {
+                    self.locate(field).is_some()
+                };
+            };
+            while next.is_some_and(|(number, _)| number < first) {
+                next = walk.next();
+            }
+            let own = next
+                .filter(|(number, _)| *number == first)
+                .and_then(|(_, part)| Element::decode(first, part));
+            own.is_some_and(|own| {
+                own.pair.0 == field || own.has_next && find(parts, first + 1, field).is_some()
+            })
+        }
     }
 
     /// Answers whether the field is new.

@@ -6,7 +6,7 @@
 use std::num::NonZeroU64;
 
 use super::deadlines::Deadlines;
-use super::dictionary::{Dictionary, Pair};
+use super::dictionary::{Dictionary, Pair, Within};
 use super::extent::slice;
 use super::{Collection, Extent, KeyIn};
 use crate::base::dialect::Dialect;
@@ -229,6 +229,17 @@ impl Set {
     /// Removes a member, and answers whether it was there.
     pub fn remove(&mut self, keys: &mut dyn Keyspace, member: &[u8]) -> bool {
         self.0.remove(keys, member)
+    }
+
+    /// Its members that are in all of `others`, or in none.
+    pub(crate) fn filter<'a>(
+        &'a self,
+        parts: &'a dyn Parts,
+        within: Within,
+        others: impl IntoIterator<Item = &'a Set>,
+    ) -> Box<dyn Iterator<Item = &'a [u8]> + 'a> {
+        let others = others.into_iter().map(|Set(other)| (&other.fields, other.extent.reader(parts)));
+        self.0.fields.filter(self.0.extent.reader(parts), within, others)
     }
 
     /// All members.

@@ -20,6 +20,7 @@ mod string;
 mod tests;
 
 pub use consumers::{Activity, Consumer, ConsumerGroup, Pending};
+pub(crate) use dictionary::Within;
 pub use dictionary::first_number;
 pub use extent::Extent;
 pub use hash::{Hash, Set};

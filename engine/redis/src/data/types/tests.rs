@@ -169,3 +169,36 @@ fn single_pushes_and_pops_make_a_deque() {
         }
     }
 }
+
+#[test]
+fn sets_of_any_sizes_filter_each_other_as_lookups_do() {
+    let (mut rng, mut keys) = (Rng::with_seed(1), TestKeys::default());
+    let sets = [0, 4, 60, 200, 900, 3000].map(|len| {
+        let mut set = Set::default();
+        (0..len).for_each(|_| _ = set.add(&mut keys, &word(&mut rng)));
+        set
+    });
+    for _ in 0..100 {
+        let [set, others @ ..] = [(); 3].map(|()| &sets[rng.usize(..sets.len())]);
+        for (within, is_in) in [(Within::All, true), (Within::None, false)] {
+            let is_kept = |member: &&[u8]| others.iter().all(|other| other.contains(&keys, member) == is_in);
+            assert!(set.filter(&keys, within, others).eq(set.iter(&keys).filter(is_kept)));
+        }
+    }
+}
+
+#[test]
+fn a_search_by_member_among_unequal_scores_probes_the_released_ranks() {
+    let (mut rng, mut keys) = (Rng::with_seed(1), TestKeys::default());
+    let scores = BTreeMap::from_iter((0..600).map(|_| (word(&mut rng), rng.f64())));
+    let set = SortedSet::build(&mut keys, scores);
+    let members = Vec::from_iter(set.iter(&keys).map(|(member, _)| member));
+    for sought in &members {
+        let (mut low, mut high) = (0, members.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if members[middle] < *sought { low = middle + 1 } else { high = middle }
+        }
+        assert_eq!(set.rank_by_member(&keys, sought), low);
+    }
+}

@@ -119,7 +119,7 @@ pub struct FirstKey<'a> {
 }
 
 /// Reads the first key from the front of a request, for prefetching. The request is neither decoded nor checked.
-#[inline]
+#[inline(always)] // its result would travel through memory
 #[doc(hidden)]
 pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
     let of_string = |rest| Some(FirstKey { db: 0, key: Reader::new(rest).bytes().ok()?, field: None });
@@ -139,8 +139,10 @@ pub fn first_key(request: &[u8]) -> Option<FirstKey<'_>> {
         _ => return None,
     };
     let [db @ ..DATABASES, low, high, 1..0x80, ref args @ ..] = *call else { return None };
-    let spec = Registry::spec(u16::from_le_bytes([low, high])).filter(|spec| spec.keys.is_one())?;
-    let mut args = Reader::new(args);
+    let (spec, mut args) = (Registry::spec(u16::from_le_bytes([low, high]))?, Reader::new(args));
+    for _ in 1..spec.keys.first_place()? {
+        args.bytes().ok()?;
+    }
     let key = args.bytes().ok()?;
     let field = spec.field_at.and_then(|at| std::iter::from_fn(|| args.bytes().ok()).nth(at));
     Some(FirstKey { db, key, field })
@@ -196,11 +198,10 @@ pub fn reads_few_strings(request: &[u8]) -> bool {
 #[inline]
 fn is_brief<'a>(number: u16, args: usize, call: impl FnOnce() -> Option<Call<'a>>) -> bool {
     Registry::spec(number).is_some_and(|spec| match (spec.cost, args) {
+        _ if (1..=spec.brief_args_max).contains(&args) => true,
         (Cost::Gives | Cost::Shifts | Cost::ExtendsBytes, _) | (Cost::ExtendsBits, ..=3) => true,
         // An XADD of four arguments has one field, and does not trim.
-        (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => {
-            spec.has(Flag::Fast) || spec.is(Mark::ChangesLittle)
-        }
+        (Cost::Light, _) | (Cost::Pops, 1) | (Cost::Edits, 2) | (Cost::MayTrim, 4) => spec.has(Flag::Fast),
         (Cost::MayGiveString, _) => call().is_some_and(|set| !set.args.iter().skip(2).any(reads_old_string)),
         _ => false,
     })
@@ -215,7 +216,9 @@ fn reads_old_string(option: &[u8]) -> bool {
 fn are_brief(count: u8, calls: &[u8]) -> bool {
     let mut calls = Reader::new(calls);
     let gives = |number| {
-        Registry::spec(number).is_none_or(|spec| matches!(spec.cost, Cost::Gives | Cost::Shifts | Cost::Pops))
+        Registry::spec(number).is_none_or(|spec| {
+            matches!(spec.cost, Cost::Gives | Cost::Shifts | Cost::Pops | Cost::Takes | Cost::Unknown)
+        })
     };
     (0..count).all(|_| {
         calls.call(true).is_ok_and(|call| {
@@ -325,7 +328,9 @@ impl<'a> Command<'a> {
     pub fn encoded_bytes(&self) -> usize {
         let mut length = Length(0);
         match self {
-            // The most frequent command is measured without a call.
+            // The most frequent commands are measured without a call.
+            Self::Call(call) => length.timed_call(call),
+            Self::Get { key } => length.op_strings(op::GET, &[key]),
             Self::Set { .. } => self.write_v1(&mut length),
             _ => self.write(&mut length),
         }
@@ -338,7 +343,11 @@ impl<'a> Command<'a> {
     /// If `out` is not exactly [`encoded_bytes`](Self::encoded_bytes) long.
     pub fn encode(&self, out: &mut [u8]) {
         let mut rest = Rest(out);
-        self.write(&mut rest);
+        match self {
+            Self::Call(call) => rest.timed_call(call),
+            Self::Get { key } => rest.op_strings(op::GET, &[key]),
+            _ => self.write(&mut rest),
+        }
         assert!(rest.0.is_empty(), "room for a command is exactly its size");
     }
 
@@ -357,10 +366,7 @@ impl<'a> Command<'a> {
                 out.op_number(op::SHIFT, *ms);
                 out.put(&ahead_ms.to_le_bytes());
             }
-            Self::Call(call) if call.writes => {
-                out.op_number(op::CALL, call.time_ms);
-                out.call(call);
-            }
+            Self::Call(call) => out.timed_call(call),
             Self::Batch(batch) => {
                 out.put(&[op::BATCH]);
                 out.batch(batch);
@@ -391,10 +397,6 @@ impl<'a> Command<'a> {
             Self::Restricted { user, is_out_of_memory, command } => {
                 out.put(&[op::RESTRICTED, (*is_out_of_memory).into()]);
                 out.strings(&[user, command]);
-            }
-            Self::Call(call) => {
-                out.op_number(op::ASK, call.time_ms);
-                out.call(call);
             }
             Self::Answer { reply } => out.op_strings(op::ANSWER, &[reply]),
             Self::Watch { token, db, keys } => {
@@ -430,21 +432,25 @@ impl<'a> Command<'a> {
             [op::GET, len @ ..0x80, key @ ..] if usize::from(*len) == key.len() => {
                 return Ok(Self::Get { key });
             }
+            [op::CALL | op::ASK, ..] => return Self::decode_call(bytes),
             _ => {}
         }
-        Self::decode_any(bytes)
+        Self::decode_other(bytes)
     }
 
-    fn decode_any(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+    fn decode_call(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let (writes, time_ms) = (reader.byte()? == op::CALL, u64::from_le_bytes(reader.array()?));
+        let call = Call { time_ms, ..reader.call(writes)? };
+        if reader.is_empty() { Ok(Self::Call(call)) } else { Err(reader.malformed()) }
+    }
+
+    fn decode_other(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(bytes);
         let op = reader.byte()?;
         let command = match op {
             op::TIME => Self::Time { ms: u64::from_le_bytes(reader.array()?) },
             op::SHIFT => Self::Shift { ms: reader.number()?, ahead_ms: reader.number()? },
-            op::CALL => {
-                let time_ms = u64::from_le_bytes(reader.array()?);
-                Self::Call(Call { time_ms, ..reader.call(true)? })
-            }
             op::BATCH => {
                 let time_ms = u64::from_le_bytes(reader.array()?);
                 Self::Batch(reader.batch(time_ms)?)
@@ -472,10 +478,6 @@ impl<'a> Command<'a> {
                 user: reader.bytes()?,
                 command: reader.bytes()?,
             },
-            op::ASK => {
-                let time_ms = u64::from_le_bytes(reader.array()?);
-                Self::Call(Call { time_ms, ..reader.call(false)? })
-            }
             op::ANSWER => Self::Answer { reply: reader.bytes()? },
             op::WATCH => Self::Watch { token: reader.number()?, db: reader.db()?, keys: reader.list()? },
             op::WATCH_MORE => {

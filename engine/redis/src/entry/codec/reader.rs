@@ -14,6 +14,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, size: bytes.len() }
     }
@@ -22,9 +23,9 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    #[cold]
+    #[inline(always)] // a call would keep the reader in memory
     pub(super) fn malformed(&self) -> DecodeError {
-        DecodeError::Malformed { offset: self.size - self.rest.len() }
+        DecodeError::Malformed { offset: self.size.wrapping_sub(self.rest.len()) }
     }
 
     #[inline]
@@ -55,18 +56,20 @@ impl<'a> Reader<'a> {
     }
 
     /// A length: at most 32 bits, in its shortest form.
-    #[inline]
+    #[inline(always)] // a call would keep the reader in memory
     pub(super) fn length(&mut self) -> Result<usize, DecodeError> {
         let length;
         (length, self.rest) = match self.rest {
             [short @ ..0x80, rest @ ..] => (usize::from(*short), rest),
             [low, high @ 1..0x80, rest @ ..] => (usize::from(low & 0x7f) | usize::from(*high) << 7, rest),
-            _ => return self.long_length(),
+            _ => self.clone().long_length()?,
         };
         Ok(length)
     }
 
-    fn long_length(&mut self) -> Result<usize, DecodeError> {
+    /// A length of three or more bytes, and the bytes behind it.
+    #[cold]
+    fn long_length(mut self) -> Result<(usize, &'a [u8]), DecodeError> {
         let mut value = 0_u64;
         for shift in (0..35).step_by(7) {
             let byte = self.byte()?;
@@ -74,7 +77,7 @@ impl<'a> Reader<'a> {
             if byte & 0x80 == 0 {
                 let shortest = shift == 0 || byte != 0;
                 let value = u32::try_from(value).ok().filter(|_| shortest).ok_or_else(|| self.malformed())?;
-                return Ok(value as usize);
+                return Ok((value as usize, self.rest));
             }
         }
         Err(self.malformed())
@@ -117,6 +120,7 @@ impl<'a> Reader<'a> {
     }
 
     /// One call.
+    #[inline(always)] // its result would travel through memory
     pub(crate) fn call(&mut self, writes: bool) -> Result<Call<'a>, DecodeError> {
         let [db, low, high] = self.array()?;
         if db >= DATABASES {
@@ -142,6 +146,7 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
+    #[inline(always)] // its result would travel through memory
     pub(super) fn list(&mut self) -> Result<List<'a>, DecodeError> {
         let len = self.length()?;
         let start = self.rest;

@@ -26,7 +26,7 @@ pub(super) trait Write {
         }
     }
 
-    #[inline]
+    #[inline(always)] // a call would keep the writer in memory
     fn op_strings(&mut self, op: u8, strings: &[&[u8]]) {
         self.put(&[op]);
         self.strings(strings);
@@ -43,6 +43,7 @@ pub(super) trait Write {
         self.list(list);
     }
 
+    #[inline(always)] // a call would keep the writer in memory
     fn list(&mut self, list: &List<'_>) {
         self.length(list.len());
         match list.iter() {
@@ -97,6 +98,14 @@ pub(super) trait Write {
         }
     }
 
+    /// A call that is a command of its own.
+    #[inline(always)] // a call would keep the writer in memory
+    fn timed_call(&mut self, call: &Call<'_>) {
+        self.op_number(if call.writes { op::CALL } else { op::ASK }, call.time_ms);
+        self.call(call);
+    }
+
+    #[inline(always)] // a call would keep the writer in memory
     fn call(&mut self, call: &Call<'_>) {
         let [low, high] = call.number.to_le_bytes();
         self.put(&[call.db, low, high]);

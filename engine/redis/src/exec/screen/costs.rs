@@ -28,16 +28,18 @@ pub struct Size {
     pub head: u64,
     /// That with its parts. A large string counts with its zeros.
     pub all: u64,
+    /// The largest result that an unapplied entry may store in its place.
+    pub result: u64,
 }
 
 impl Size {
     /// The size of a key whose block is not resident.
-    pub const UNKNOWN: Size = Size { head: VALUE_BYTES_MAX as u64, all: u64::MAX };
+    pub const UNKNOWN: Size = Size { head: VALUE_BYTES_MAX as u64, all: u64::MAX, result: 0 };
 
     /// The size of a value.
     pub fn of(value: Value<'_>) -> Size {
         let length = StoredString::of(value).map_or(0, StoredString::length) as u64;
-        Size { head: value.bytes.len() as u64, all: value.memory_bytes().max(length) }
+        Size { head: value.bytes.len() as u64, all: value.memory_bytes().max(length), result: 0 }
     }
 }
 
@@ -143,6 +145,11 @@ fn extension_bytes(call: &Call<'_>, extent: u64) -> u64 {
     if call.dialect().is_8() { extent.min(parts as u64) } else { extent }
 }
 
+/// The key under which a call stores its result.
+pub(super) fn target_of<'a>(call: &Call<'a>) -> Option<&'a [u8]> {
+    if let Cost::Stores(place) = cost_of(call.number) { call.args.iter().nth(place) } else { None }
+}
+
 /// The bounds of a call whose keys may have grown by `pending` since `size_of` saw them.
 pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pending: u64) -> Need {
     let (count, bytes) = (call.args.len() as u64, call.args.iter().map(|arg| arg.len() as u64).sum::<u64>());
@@ -158,10 +165,16 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
     };
     let gives_strings = matches!(cost, Cost::GivesStrings | Cost::MayGiveString);
     let element_bytes_max = if gives_strings { string_bytes_max(call) } else { ELEMENT_BYTES_MAX as u64 };
-    let [mut heads, mut applied, mut all, mut elements] = [Saturating(0_u64); 4];
+    let ([mut heads, mut applied, mut results, mut all, mut elements], mut target) =
+        ([Saturating(0_u64); 5], target_of(call));
     call.for_each_key(|db, key| {
+        // The value that a result replaces is not read. A target that is also a source is named twice.
+        if target.take_if(|target| *target == key).is_some() {
+            return;
+        }
         let size = size_of(db, key);
-        let grown = size.all.saturating_add(pending);
+        let grown = size.all.max(size.result).saturating_add(pending);
+        results += size.result;
         heads += size.head;
         applied += size.all;
         all += grown;
@@ -178,7 +191,10 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
         }
         Cost::Gives | Cost::GivesStrings | Cost::MayGiveString => (elements, heads, none),
         Cost::GivesEach => (times(elements, count), heads, none),
-        Cost::Shifts => (elements, elements, elements),
+        Cost::Shifts => {
+            let one = elements.min(Saturating(element_bytes_max));
+            (one, elements, one)
+        }
         Cost::Pops | Cost::Takes | Cost::Claims | Cost::Delivers(_) => {
             let (taken, is_stream) = (taken(call, cost), matches!(cost, Cost::Claims | Cost::Delivers(_)));
             let memory = times(all, 4).min(times(Saturating(taken), ELEMENT_BYTES));
@@ -195,8 +211,8 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
         }
         Cost::Removes => (none, times(all, 2), none),
         Cost::Filters => (none, times(all, 8), none),
-        Cost::Stores => (none, times(all, 10), times(all, 3) + Saturating(SMALL_BYTES)),
-        Cost::Renames => (none, heads, applied),
+        Cost::Stores(_) => (none, times(all, 10), times(all, 3) + Saturating(SMALL_BYTES)),
+        Cost::Renames => (none, heads, applied + results),
         Cost::Edits | Cost::Light | Cost::Swaps | Cost::Unknown => (none, heads, none),
     };
     let own = if matches!(cost, Cost::Shows) { Need { growth: 0, ..own } } else { own };
@@ -241,7 +257,7 @@ mod tests {
             .iter()
             .all(|name| is_brief(name, 100))
         );
-        let long = ["linsert", "bitcount", "sintercard", "lmpop", "hmget", "digest", "flushall", "pfcount"];
+        let long = ["linsert", "bitcount", "sintercard", "lrem", "hmget", "digest", "flushall", "pfmerge"];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
 
@@ -267,7 +283,10 @@ mod tests {
             "xadd s maxlen 0 * f v",
             "xtrim s maxlen = 0",
             "hget h a",
+            "lmpop 1 l left",
+            "srandmember s",
+            "pfcount a b",
         ];
-        assert_eq!(long.map(is_brief), [false; 7]);
+        assert_eq!(long.map(is_brief), [false; 10]);
     }
 }

@@ -10,6 +10,7 @@ mod costs;
 
 use net::level::Level;
 
+use crate::base::hash::Position;
 use crate::base::limits::{LIMITED_ENTRIES, Limits};
 use crate::entry::command::{Call, Command};
 use crate::entry::wait::WaiterAction;
@@ -34,6 +35,13 @@ pub enum Verdict {
         entry: Option<Vec<u8>>,
         /// The most that it adds to the size of a key.
         growth: u64,
+    },
+    /// It is appended, and changes one key alone.
+    Stores {
+        /// That key's position in space 0.
+        key: Position,
+        /// The largest size of its new value.
+        bytes: u64,
     },
     /// The leader decides this command in its place.
     Decide(Vec<u8>),
@@ -127,6 +135,11 @@ impl Screen<'_> {
             }
             // A single command checks its reply before it changes anything.
             command if !is_short && may_limit => limited(command, limits.reply_bytes),
+            Command::Call(call) => {
+                costs::target_of(&call).map_or(Verdict::Append { entry: None, growth }, |key| {
+                    Verdict::Stores { key: Position::of(key), bytes: growth }
+                })
+            }
             _ => Verdict::Append { entry: None, growth },
         }
     }

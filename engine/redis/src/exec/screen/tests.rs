@@ -68,7 +68,7 @@ fn no_command_answers_takes_or_adds_more_than_its_bounds() {
 /// The verdict on a command or, with several, a transaction, where each key has `mib` and `pending` more may come.
 fn verdict(lines: &str, (mib, pending): (u64, u64), level: u16) -> &'static str {
     let reply_bytes = if level >= 3 { 512 << 20 } else { 32 << 20 };
-    let size_of = |_, _: &[u8]| Size { head: 100, all: mib << 20 };
+    let size_of = |_, _: &[u8]| Size { head: 100, all: mib << 20, result: 0 };
     let limits = Limits { reply_bytes, memory_bytes: 200 << 20 };
     let screen = Screen { size_of: &size_of, pending, limits, level: Level(level) };
     let mut calls = crate::entry::codec::Calls::default();
@@ -79,7 +79,7 @@ fn verdict(lines: &str, (mib, pending): (u64, u64), level: u16) -> &'static str 
         batch => batch,
     };
     match screen.verdict(command.clone()) {
-        Verdict::Append { entry: None, .. } => "as it is",
+        Verdict::Append { entry: None, .. } | Verdict::Stores { .. } => "as it is",
         Verdict::Append { entry: Some(mut entry), .. } => {
             assert_eq!(
                 Command::decode(&entry).unwrap().with_limits(),
@@ -112,6 +112,7 @@ fn a_write_is_appended_only_if_its_bounds_fit() {
         ("hset h f v;expire h 10;sadd s m;incr n", (9000, u64::MAX), "as it is", "as it is"),
         ("lpop l 100", (9000, 0), "limited", "as it is"),
         ("lpop l 5000000", (9000, 0), "decided", "decided"),
+        ("lmove l m left left", (9000, u64::MAX), "as it is", "as it is"),
         ("xadd x * f v", (9000, 0), "as it is", "as it is"),
         ("sunionstore d s", (1, 0), "as it is", "as it is"),
         ("sunionstore d s", (100, 0), "decided", "decided"),
@@ -121,6 +122,20 @@ fn a_write_is_appended_only_if_its_bounds_fit() {
             [at_3, at_2],
             "{lines} on {sizes:?}"
         );
+    }
+}
+
+#[test]
+fn a_result_grows_with_its_sources_and_not_with_its_target() {
+    let size_of = |_, key: &[u8]| Size { result: if key == b"big" { 1 << 30 } else { 0 }, ..Size::default() };
+    let is_big = |line| with_call(line, |call| costs::need_of(&call, &size_of, 0).growth >= 1 << 30);
+    for line in ["sunionstore big a", "bitop or big a", "copy a big", "zunionstore big 1 a", "pfmerge big a"]
+    {
+        assert!(!is_big(line), "{line}");
+        with_call(line, |call| assert_eq!(costs::target_of(&call), Some(&b"big"[..])));
+    }
+    for line in ["sunionstore big big", "bitop or a big", "copy big a", "copy big big db 1", "rename big a"] {
+        assert!(is_big(line), "{line}");
     }
 }
 

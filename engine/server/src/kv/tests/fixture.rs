@@ -225,8 +225,13 @@ pub(super) fn carry_out(
         reply.clear();
     }
     if way == Way::Write {
-        match node::app::App::prepare(kv, &bytes, Intake { cost: Cost::ByState(0), ..Intake::default() }) {
+        match node::app::App::prepare(
+            kv,
+            &bytes,
+            Intake { cost: Cost::ByState(Default::default()), ..Intake::default() },
+        ) {
             Verdict::Append { entry, .. } => bytes = entry.unwrap_or(bytes),
+            Verdict::Stores { .. } => {}
             Verdict::NeedsScreening | Verdict::NoOp | Verdict::Unknown | Verdict::NoRoom => {
                 unreachable!("not asked for")
             }

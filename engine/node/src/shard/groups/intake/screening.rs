@@ -12,7 +12,7 @@ impl<D: Disk> Intake<'_, D> {
         let mut led = 0;
         while led < requests.len() {
             let replica = &mut self.groups.replicas[number];
-            let Stretch { replaced, way, growth } =
+            let Stretch { replaced, way, bounds } =
                 replica.stretch(&requests[led..], replica.unix_ms(self.peers, self.turn.now));
             let some: Offers<'_> = std::iter::zip(&requests[led..], &replaced)
                 .map(|((head, body), new)| (*head, new.as_ref().map_or(*body, |new| new as &dyn Encode)))
@@ -30,7 +30,7 @@ impl<D: Disk> Intake<'_, D> {
             };
             let replica = &mut self.groups.replicas[number];
             if replica.raft().last() > before {
-                replica.add_growth(growth);
+                replica.add_bounds(bounds);
             }
             led += count;
             if count < some.len() {

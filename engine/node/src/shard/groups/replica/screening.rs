@@ -4,8 +4,9 @@
 use smallvec::SmallVec;
 
 use super::Replica;
+use super::growth::Bounds;
 use super::metadata::ascends;
-use crate::app::{self, Cost, GROWTH_PER_BYTE, Verdict};
+use crate::app::{self, Cost, GROWTH_PER_BYTE, Pending, Verdict};
 use crate::request::{Encode, Kind, Offer, RequestHead, encoded};
 
 /// What becomes of a screened request.
@@ -27,7 +28,7 @@ pub(crate) struct Stretch {
     /// For each: the bytes that take its place, if any do.
     pub(crate) replaced: Vec<Option<Vec<u8>>>,
     pub(crate) way: Way,
-    pub(crate) growth: u64,
+    pub(crate) bounds: Bounds,
 }
 
 impl Replica {
@@ -45,9 +46,13 @@ impl Replica {
     pub(crate) fn stretch(&mut self, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
         let pending = self.pending_growth();
         let stretch = self.stretch_after(pending, requests, unix_ms);
-        // The bound multiplies with each write that stores a result, so only a few would share a commit. A decision takes them all.
+        // The bound multiplies with each result that is a source of the next, so only a few writes would share a commit. A decision takes them all.
         let is_small = |(head, body): &Offer<'_>| {
-            matches!(self.verdict(head, *body, 0), Verdict::Append { growth: 1..=REHEARSED_GROWTH_MAX, .. })
+            matches!(
+                self.verdict(head, *body, Pending::default()),
+                Verdict::Append { growth: 1..=REHEARSED_GROWTH_MAX, .. }
+                    | Verdict::Stores { bytes: ..=REHEARSED_GROWTH_MAX, .. }
+            )
         };
         if stretch.way == Way::Plain
             && requests.get(stretch.replaced.len()).is_some_and(is_small)
@@ -66,20 +71,26 @@ impl Replica {
     fn stretch_after(&self, mut pending: u64, requests: &[Offer<'_>], unix_ms: Option<u64>) -> Stretch {
         let (mut between, mut last) = (0, SmallVec::new());
         let round_max = if self.has_applied_all() { ROUND_REQUESTS_MAX } else { 1 };
-        let mut stretch = Stretch { replaced: Vec::new(), way: Way::Plain, growth: 0 };
+        let mut stretch = Stretch { replaced: Vec::new(), way: Way::Plain, bounds: Bounds::default() };
         for (head, body) in requests {
             if !ascends(&mut last, head)
                 || stretch.way == Way::Decided && stretch.replaced.len() + between >= round_max
             {
                 break;
             }
-            let (way, replaced, growth) = match self.verdict(head, *body, pending) {
-                _ if head.kind == Kind::Decide => (Way::Decided, None, u64::MAX),
-                Verdict::Decide(command) => (Way::Decided, Some(command), u64::MAX),
-                Verdict::Append { entry, growth } => (Way::Plain, entry, growth),
-                Verdict::Unknown => (Way::Unknown, None, 0),
-                _ => (Way::Plain, None, 0),
-            };
+            let results = &self.growth.results_with(&stretch.bounds);
+            let (way, replaced, growth) =
+                match self.verdict(head, *body, Pending { growth: pending, results }) {
+                    _ if head.kind == Kind::Decide => (Way::Decided, None, u64::MAX),
+                    Verdict::Decide(command) => (Way::Decided, Some(command), u64::MAX),
+                    Verdict::Append { entry, growth } => (Way::Plain, entry, growth),
+                    Verdict::Stores { key, bytes } if !runtime::mutant!("screen.forgets_results") => {
+                        stretch.bounds.add_result(key, bytes);
+                        (Way::Plain, None, 0)
+                    }
+                    Verdict::Unknown => (Way::Unknown, None, 0),
+                    _ => (Way::Plain, None, 0),
+                };
             if (stretch.way, way, &replaced) == (Way::Decided, Way::Plain, &None)
                 && unix_ms.is_some_and(|unix_ms| self.joins_round((head, *body), unix_ms))
             {
@@ -90,7 +101,7 @@ impl Replica {
                 break;
             }
             let bytes = if head.kind == Kind::Write { body.encoded_bytes() as u64 } else { 0 };
-            stretch.growth = stretch.growth.saturating_add(growth);
+            stretch.bounds.bytes = stretch.bounds.bytes.saturating_add(growth);
             pending = pending.saturating_add(growth).saturating_add(bytes * GROWTH_PER_BYTE);
             stretch.way = way;
             stretch.replaced.extend(std::iter::repeat_n(None, std::mem::take(&mut between)));
@@ -109,15 +120,20 @@ impl Replica {
         can_join && (runtime::mutant!("decide.read_skips_time") || time().is_none())
     }
 
-    fn verdict(&self, head: &RequestHead, body: &dyn Encode, pending: u64) -> Verdict {
+    fn verdict(&self, head: &RequestHead, body: &dyn Encode, pending: Pending<'_>) -> Verdict {
         if head.kind != Kind::Write || body.is_light() {
             return Verdict::APPEND;
         }
-        let pending = if runtime::mutant!("screen.forgets_unapplied") { 0 } else { pending };
+        let pending = if runtime::mutant!("screen.forgets_unapplied") { Pending::default() } else { pending };
         let (is_foreign, cost) = (body.foreign().is_some(), Cost::ByState(pending));
         let intake = app::Intake { is_foreign, cost, ..app::Intake::default() };
         let screen = |command: &[u8]| self.machine.prepare(command, intake);
         body.foreign().map_or_else(|| screen(&encoded(body)), screen)
+    }
+
+    /// Notes the bounds of a stretch that it has just appended.
+    pub(crate) fn add_bounds(&mut self, bounds: Bounds) {
+        self.growth.add_bounds(bounds);
     }
 
     /// Notes the most that its newest entries add to a key.

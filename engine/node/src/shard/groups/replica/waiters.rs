@@ -37,6 +37,7 @@ pub(crate) struct Waiters {
 
 impl Waiters {
     /// Adds the waiter for the newest entry.
+    #[inline(always)] // its argument would travel through memory
     pub(crate) fn add(&mut self, waiter: Waiter) {
         runtime::assert_in_tests!(self.list.back().is_none_or(|last| last.id.index < waiter.id.index));
         let bundled = if let ReplyTo::Client(Ticket { purpose: Purpose::Bundle(count), .. }) = waiter.to {
