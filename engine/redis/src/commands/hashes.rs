@@ -70,14 +70,14 @@ pub(super) const ROWS: &[Row] = &[
         Light,
         |job| set(job, |out, _| reply::ok(out)),
     ),
-    row("hrandfield", -2, READS, "RO access")
-        .tips(RANDOM)
-        .since("6.2.0", "Random fields")
-        .brief_up_to(1)
-        .work(74, Unknown, |job| {
+    row("hrandfield", -2, READS, "RO access").tips(RANDOM).since("6.2.0", "Random fields").work(
+        74,
+        Unknown,
+        |job| {
             let sample = Sample::parse(job.args, "WITHVALUES")?;
             random(job, &sample, |hash: Hash| hash)
-        }),
+        },
+    ),
     row("hscan", -3, READS, "RO access")
         .tips(RANDOM)
         .since("2.8.0", "Goes through a hash")

@@ -36,7 +36,6 @@ const fn of_object(full_name: &'static str, since: &'static str, summary: &'stat
     about_key(full_name, 3)
         .hints("@keyspace", "nondeterministic_output")
         .since(since, summary)
-        .brief_up_to(2)
         .work(55, Light, object)
 }
 
@@ -64,6 +63,7 @@ pub(super) const ROWS: &[Row] = &[
         .other_database(|args| database(args.get(2)?).ok())
         .work(37, Renames, move_key),
     Row::new("object", -2, crate::front::plan::container)
+        .brief_up_to(2)
         .about("generic", "2.2.3", "How a key is stored")
         .work(55, Light, object)
         .with(&[

@@ -61,9 +61,9 @@ mod tests {
 
     #[test]
     fn a_no_op_answers_as_its_command_would() {
-        let lines = "lpop k;rpop k;spop k;lpop k 1;rpoplpush k t;lmove k t left left;zpopmin k;zpopmax k;sadd k a;sadd k a b;zadd k 1 a;zadd k 2 a";
+        let lines = "lpop k;rpop k;spop k;lpop k 1;rpoplpush k t;lmove k t left left;zpopmin k;zpopmax k;sadd k a;sadd k a b;zadd k 1 a;zadd k 2 a;persist k";
         let mut found = 0;
-        for before in ["set t 1", "set k 1", "rpush k a", "sadd k a", "zadd k 1 a"] {
+        for before in ["set t 1", "set k 1", "set k 1 ex 9", "rpush k a", "sadd k a", "zadd k 1 a"] {
             let mut keys = TestKeys::default();
             keys.run(before);
             for line in lines.split(';') {
@@ -78,6 +78,6 @@ mod tests {
                 found += 1;
             }
         }
-        assert_eq!(found, 9);
+        assert_eq!(found, 14);
     }
 }

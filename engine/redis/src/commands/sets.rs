@@ -196,7 +196,7 @@ const COMBINED_BYTES: usize = 64;
 const STORED_BYTES: usize = 96;
 
 /// A union of up to this many sets compares each with those before it, and remembers no member.
-const FEW_SETS_MAX: usize = 4;
+pub(super) const FEW_SETS_MAX: usize = 4;
 
 type Members<'s> = Box<dyn Iterator<Item = &'s [u8]> + 's>;
 type Combine = for<'s> fn(&'s [Set], &'s dyn Keyspace) -> Members<'s>;

@@ -173,8 +173,8 @@ impl<'j> Combination<'j> {
                 Some((member, score?))
             })),
             Operation::Union => {
-                // A table that had to grow would do so in one step, without a pulse.
-                let len = inputs.iter().map(Input::len).sum();
+                // Growing takes one step without a pulse, so the table begins with room for the largest inputs.
+                let len = inputs.iter().rev().take(sets::FEW_SETS_MAX).map(Input::len).sum();
                 let mut all = IndexMap::with_capacity_and_hasher(len, RandomState::default());
                 all.extend(first.inspect(|_| runtime::pulse::work(4)));
                 for (member, score) in others.iter().flat_map(|other| other.iter(keys)) {

@@ -168,7 +168,7 @@ pub(super) fn need_of(call: &Call<'_>, size_of: &dyn Fn(u8, &[u8]) -> Size, pend
     let ([mut heads, mut applied, mut results, mut all, mut elements], mut target) =
         ([Saturating(0_u64); 5], target_of(call));
     call.for_each_key(|db, key| {
-        // The value that a result replaces is not read. A target that is also a source is named twice.
+        // A target that is also a source is named twice, except by PFMERGE, whose result has a fixed size.
         if target.take_if(|target| *target == key).is_some() {
             return;
         }
@@ -251,13 +251,34 @@ mod tests {
         };
         assert!(
             [
-                "set", "setex", "hset", "zadd", "sadd", "lpush", "lpop", "zscore", "setrange", "lindex",
-                "lmove"
+                "set",
+                "setex",
+                "hset",
+                "zadd",
+                "sadd",
+                "lpush",
+                "lpop",
+                "zscore",
+                "setrange",
+                "lindex",
+                "lmove",
+                "object",
+                "srandmember"
             ]
             .iter()
             .all(|name| is_brief(name, 100))
         );
-        let long = ["linsert", "bitcount", "sintercard", "lrem", "hmget", "digest", "flushall", "pfmerge"];
+        let long = [
+            "linsert",
+            "bitcount",
+            "sintercard",
+            "lrem",
+            "hrandfield",
+            "hmget",
+            "digest",
+            "flushall",
+            "pfmerge",
+        ];
         assert!(!long.iter().any(|name| is_brief(name, 100)) && !is_brief("hset", 2000));
     }
 

@@ -80,9 +80,9 @@ fn pops_members(step: &WaiterAction<'_>) -> bool {
 
 /// What a leader knows when it screens a write.
 pub struct Screen<'s> {
-    /// The size of a key in a database, as the applied entries have left it.
+    /// The size of a key in a database, as the applied entries have left it, and with the result that an unapplied one stores.
     pub size_of: &'s dyn Fn(u8, &[u8]) -> Size,
-    /// The most that the unapplied entries add to the size of a key.
+    /// The most that the unapplied entries add to the size of a key, beside their results.
     pub pending: u64,
     /// The node's limits.
     pub limits: Limits,

@@ -32,7 +32,7 @@ pub(crate) struct Stretch {
 }
 
 impl Replica {
-    /// The most that the unapplied entries add to a key. Those of an earlier leader may add anything.
+    /// The most that the unapplied entries add to a key, beside their results. Those of an earlier leader may add anything.
     fn pending_growth(&mut self) -> u64 {
         let applied = self.raft.applied_index();
         if self.raft.term_at(applied) != Some(self.raft.term()) {
