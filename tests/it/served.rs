@@ -182,6 +182,26 @@ fn what_a_start_did_not_read_is_brought_when_it_is_asked_for_and_nobody_waits_fo
 }
 
 #[test]
+fn a_pipeline_whose_blocks_exceed_the_cache_does_not_load_them_again_and_again() {
+    let args = "--state-memory-mib 1 --mapped-memory-mib 8 --snapshot-after-mib 4";
+    let args = args.split(' ').map(String::from).collect();
+    let cluster = Cluster::start(&Options { nodes: 1, groups: Some(1), args, ..Options::default() });
+    let cluster = cluster.expect("a cluster starts");
+    cluster.wait_leaders(PATIENCE).expect("it finds its leaders");
+    write(&cluster, 0..3 * KEYS, 1);
+    save(&cluster);
+
+    let mut client = cluster.client(1).expect("a ready node");
+    let before = number(&mut client, "ringraft_blocks_brought_total");
+    let keys = Vec::from_iter((0..3 * KEYS).map(|key| format!("key{key}")));
+    let commands = Vec::from_iter(keys.iter().map(|key| vec![&b"DEL"[..], key.as_bytes()]));
+    assert_eq!(client.pipeline(&commands).expect("answers"), vec![Value::Integer(1); keys.len()]);
+    let blocks = number(&mut client, "ringraft_blocks_brought_total") - before;
+    // A key has up to two blocks, and a slow commit can outlast their stay in the cache.
+    assert!((KEYS as u64 / 2..8 * keys.len() as u64).contains(&blocks), "{blocks} blocks were loaded");
+}
+
+#[test]
 fn a_node_counts_the_keys_that_a_start_finds_only_in_its_log() {
     let mut cluster = cluster(1, "1");
     write(&cluster, 0..KEYS, 1);

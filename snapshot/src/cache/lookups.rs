@@ -8,6 +8,7 @@ use std::sync::{Arc, Once, Weak};
 use super::open_file::{Miss, OpenFile};
 use super::readers::Readers;
 use crate::error::SnapshotError;
+use crate::file::places::COPY_WEIGHT;
 use crate::file::reader::{Access, Section};
 use crate::format::file::BLOCK_BYTES;
 
@@ -25,6 +26,9 @@ const REQUEST_BYTES_MAX: u64 = 256 << 20;
 /// blocks of the walk before it, and work that needs both would never end.
 const AHEAD_PARTS: u64 = 8;
 const AHEAD_BYTES_MIN: u64 = 256 << 10;
+/// The bounds of [`Lookups::keys_ahead_max`]. Even the smallest cache keeps its last round.
+const KEYS_AHEAD_MIN: usize = 16;
+const KEYS_AHEAD_MAX: usize = 256;
 
 pub use ::machine::NotYet;
 
@@ -106,6 +110,13 @@ impl Lookups {
 
     pub(super) fn set_cache_bytes(&self, bytes: u64) {
         self.0.request_bytes_max.set(REQUEST_BYTES_MAX.min(bytes / 2));
+    }
+
+    /// How many keys may have their blocks loaded ahead of their use. The blocks of more would evict each other before it.
+    pub fn keys_ahead_max(&self) -> usize {
+        // The keys that were loaded before these may still be in use.
+        let bytes = usize::try_from(self.0.request_bytes_max.get() / 2).unwrap_or(usize::MAX);
+        (bytes / (BLOCK_BYTES * COPY_WEIGHT)).clamp(KEYS_AHEAD_MIN, KEYS_AHEAD_MAX)
     }
 
     pub(crate) fn readers(&self) -> &Arc<Readers> {

@@ -421,6 +421,11 @@ impl Store {
         self.rows.files.as_ref().map_or(0, |files| files.lookups.loads())
     }
 
+    /// [How many keys](crate::Lookups::keys_ahead_max) may have their blocks loaded ahead of their use.
+    pub fn keys_ahead_max(&self) -> usize {
+        self.rows.files.as_ref().map_or(usize::MAX, |files| files.lookups.keys_ahead_max())
+    }
+
     /// Whether no read misses a block.
     pub fn is_resident(&self) -> bool {
         self.rows.files.as_ref().is_none_or(|files| files.is_resident())

@@ -18,9 +18,6 @@ use super::round::{Progress, SHORT_BYTES_MAX, pieces, put_reply};
 
 const NO_PIECE: &[u8] = b"-ERR this command cannot stand in a bundle\r\n";
 
-/// After a piece has missed a block, the blocks of this many later ones are requested too.
-const PROBED_MAX: usize = 256;
-
 /// A decoded piece.
 pub(super) struct Piece<'b> {
     pub(super) command: Command<'b>,
@@ -212,7 +209,7 @@ impl Kv {
     #[cold]
     fn probe_left(&self, bytes: &[u8], progress: &Progress, pass: &Pass<'_>) {
         let Some((lookups, _)) = &pass.blocks else { return };
-        for left in progress.left.iter().skip(1).take(PROBED_MAX) {
+        for left in progress.left.iter().skip(1).take(lookups.keys_ahead_max()) {
             let encoded = (left.partition, &bytes[left.bytes.clone()]);
             lookups.look_ahead(1, || {
                 Some(match self.piece(0, encoded) {

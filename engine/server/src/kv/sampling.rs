@@ -21,9 +21,6 @@ const RETRY_MS: u64 = 50;
 const COLD_SAMPLES_MAX: u32 = 64;
 const STARVED_SAMPLE_KEYS: u64 = 64;
 
-/// A sample by deadlines requests about this many blocks for the next one.
-const REQUESTED_BLOCKS_MAX: u64 = 256;
-
 pub(super) type Candidate<'k> = (Position, &'k [u8], Weight);
 
 /// Where and when a leader takes its next sample.
@@ -172,7 +169,7 @@ impl Kv {
                 sample.truncate(kept);
                 self.eviction.sampling.deadline_hand.set(first_cold.get_or_insert(deadline).cursor());
             }
-            if misses >= REQUESTED_BLOCKS_MAX {
+            if misses >= self.store.keys_ahead_max() as u64 {
                 break;
             }
         }

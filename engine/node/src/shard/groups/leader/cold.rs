@@ -7,7 +7,7 @@ use raft::Time;
 use crate::request::{Kind, Lane, Offer, ReplyTo, Request, RequestHead};
 use crate::shard::groups::router::{HELD_BYTES_MAX, HELD_REQUESTS_MAX};
 
-/// The most requests that are probed ahead of their turn, in the group's queue and in each cold lane.
+/// The most requests at the front of the group's queue whose warmth is found before their turn.
 const WINDOW: usize = 256;
 /// After this many loads a request holds up its group, so that it ends even with a cache that is too small.
 const LOADS_MAX: u8 = 32;
@@ -111,10 +111,6 @@ pub(crate) fn lane_of(to: ReplyTo) -> LaneName {
     LaneName { node, lane, step: request.filter(|_| !lane.keeps_order()) }
 }
 
-fn window_after(loads: u8) -> usize {
-    if loads < WIDE_LOADS { WINDOW } else { NARROW_WINDOW }
-}
-
 impl ColdLanes {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
@@ -159,8 +155,10 @@ impl ColdLanes {
         &mut self,
         requests: &[Offer<'_>],
         has_lately_missed: bool,
+        keys_ahead_max: usize,
         needs_probe: impl Fn(Offer<'_>) -> bool,
     ) -> Vec<usize> {
+        let window_after = |loads| if loads < WIDE_LOADS { keys_ahead_max } else { NARROW_WINDOW };
         let (mut places, mut end, mut starved) = (Vec::new(), WINDOW, None);
         for (place, &request) in requests.iter().enumerate() {
             let Some(&(to, warmth)) = self.warmths.get(place).filter(|_| place < end) else { break };
@@ -365,7 +363,7 @@ mod tests {
             queue =
                 Vec::from_iter(lanes.take_loaded().into_iter().map(|request| (request.head, request.bytes)));
         }
-        assert_eq!(lanes.choose_probes(&offers(&queue), true, |_| true), [1]);
+        assert_eq!(lanes.choose_probes(&offers(&queue), true, WINDOW, |_| true), [1]);
         lanes.expire(Time(8000), |_| {});
         assert!(lanes.woken.is_empty());
     }

@@ -85,7 +85,9 @@ impl Replica {
                 && !head.reply_to.is_independent()
                 && !(has_bundles && (is_bundle(request) || is_bundle_of_scripts(request)))
         };
-        let places = lanes.choose_probes(requests, has_lately_missed, needs_probe).into_iter();
+        let places = lanes
+            .choose_probes(requests, has_lately_missed, lookups.keys_ahead_max(), needs_probe)
+            .into_iter();
         let probes = Vec::from_iter(places.map(|at| (at, requests[at].0.kind, encoded(requests[at].1))));
         if probes.is_empty() {
             return;
@@ -128,7 +130,7 @@ impl Replica {
         self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
             let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);
             let later = later.filter(|entry| entry.id.index > next && entry.kind == EntryKind::Command);
-            for Entry { id, command, .. } in later.take(PROBED_MAX) {
+            for Entry { id, command, .. } in later.take(PROBED_MAX.min(lookups.keys_ahead_max())) {
                 lookups.look_ahead(1, || {
                     worker.machine.inspect(|machine| machine.look_ahead(Ahead::Blocks(id, level, command)))
                 });
