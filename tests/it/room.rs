@@ -288,7 +288,7 @@ fn deletions_leave_the_last_room_to_starts_and_flushall() {
 /// The log of these commands is far too short for a checkpoint by bytes.
 #[test]
 fn a_start_repeats_little_of_the_work_of_dear_commands() {
-    const COMMANDS: u64 = 150;
+    const COMMANDS: u64 = 200;
     run::script(0, &Trace::silent(), |random, trace| {
         let mut script = Script::begin(random, trace, 1, |profile| profile.work_unit_us = 200);
         let members: Vec<String> = (0..100).map(|member| format!("m{member}")).collect();

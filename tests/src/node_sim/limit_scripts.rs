@@ -88,9 +88,9 @@ pub fn stores_share_their_commits(mut random: Rng, trace: Trace) {
         script.world.machines[0].running().map_or(0, |node| node.metrics(0).log_batches_total.get())
     };
     script.until_done(0, "SETRANGE long 50000 x");
-    script.slow_log(0, 100_000);
     for (line, made) in [("SUNIONSTORE s0 s0 s#", 0), ("COPY long s#", COUNT)] {
         let before = batches(&mut script);
+        script.slow_log(0, 100_000);
         (1..=COUNT).for_each(|number| script.send_aside(0, &line.replace('#', &number.to_string())));
         script.pass(3_000_000);
         let (batches, keys) = (batches(&mut script) - before, script.ask_at_once(0, "DBSIZE"));
