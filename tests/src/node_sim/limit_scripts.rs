@@ -80,7 +80,8 @@ pub fn long_reads_keep_their_places_in_a_pipeline(mut random: Rng, trace: Trace)
 /// Many clients store results. They share their commits, also where each small one multiplies the bound of the next.
 pub fn stores_share_their_commits(mut random: Rng, trace: Trace) {
     const COUNT: u32 = 200;
-    let mut script = Script::begin(random.fork(), trace, 1, |profile| profile.groups = 1);
+    // A request whose packet is lost comes after the log's pause, and has a commit of its own.
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| profile.links.lost_per_mille = 0);
     script.pass(2_000_000);
     script.until_done(0, "SADD s0 a b c");
     let batches = |script: &mut Script| {
