@@ -19,6 +19,8 @@ use crate::format::tombstones::{RangeTombstones, is_deleted};
 
 /// A step also ends when it has read this multiple of a file's size, as of data that is dead or compresses very well.
 const READ_TIMES_MAX: u64 = 8;
+/// Dead bytes count for one part in this many towards a step's pace, because they are not written.
+const DEAD_PARTS: usize = 8;
 
 /// What holds for all steps of a compaction.
 #[derive(Debug)]
@@ -85,7 +87,7 @@ impl Step {
             .await
             .map_err(FlushError::of_older)?;
         let (mut done, mut output, terms) = (Stepped::default(), None::<Output<D>>, &*self.terms);
-        let (mut read_bytes, mut slice_bytes, mut was_apart) = (0, 0, false);
+        let (mut read_bytes, mut slice_bytes, mut dead_bytes, mut was_apart) = (0, 0, 0, false);
         loop {
             merge.find_next().await.map_err(FlushError::of_older)?;
             let Some((item, (file, summary))) = merge.current() else { break };
@@ -127,13 +129,15 @@ impl Step {
             let (bytes, dropped_bytes) = (item.key.len() + item.value.len(), merge.dropped_bytes(is_kept));
             done.dropped_bytes += dropped_bytes;
             read_bytes += bytes as u64 + dropped_bytes;
-            slice_bytes += bytes + usize::try_from(dropped_bytes).unwrap_or(SLICE_BYTES);
+            slice_bytes += if is_kept { bytes } else { 0 };
+            dead_bytes +=
+                if is_kept { 0 } else { bytes } + usize::try_from(dropped_bytes).unwrap_or(SLICE_BYTES);
             merge.pass();
-            if room == Room::Flush || slice_bytes >= SLICE_BYTES {
+            if room == Room::Flush || slice_bytes + dead_bytes >= SLICE_BYTES {
                 if let Some(output) = &mut output {
                     output.flush().await?;
                 }
-                rest(std::mem::take(&mut slice_bytes)).await;
+                rest(std::mem::take(&mut slice_bytes) + std::mem::take(&mut dead_bytes) / DEAD_PARTS).await;
                 self.wanted.upgrade().ok_or(FlushError::Cancelled)?;
             }
         }

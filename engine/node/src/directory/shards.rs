@@ -21,7 +21,7 @@ use crate::request::calls::CallQueue;
 pub(crate) struct CompactionFacts {
     /// The steps that the shard runs, for any shard.
     pub(crate) steps: AtomicUsize,
-    /// What its own running compactions have read. At most that much disk space will be freed.
+    /// What its own running compactions have read, by the measure of their pace, in which dead bytes count less.
     pub(crate) read_bytes: AtomicU64,
     /// The bytes per second that its load allows the node's compactions. It is 0 without load, and the largest number when it is in debt.
     pub(crate) rate: AtomicU64,
