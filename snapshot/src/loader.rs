@@ -21,6 +21,7 @@ use crate::compaction::merge::Merge;
 use crate::compaction::output::SLICE_BYTES;
 use crate::error::{Damage, SnapshotError};
 use crate::file::block::Item;
+use crate::file::places::PageCheck;
 use crate::file::reader::Section;
 use crate::file::reader::{CheckPass, SortedFile};
 use crate::file::stream::FileStream;
@@ -181,7 +182,8 @@ impl<D: Disk> Loader<D> {
             pages: Pages::AtOnce,
         };
         let open = move || {
-            let file = SortedFile::open(bytes, &path)?;
+            let mut file = SortedFile::open(bytes, &path)?;
+            file.pages = PageCheck::new(Bytes::is_cached);
             if reads_front_ahead {
                 let front = 0..file.bytes().len().min(PAGE_BYTES + BLOCK_BYTES);
                 let begun = file.bytes().read_ahead([front, file.first_entry_range()]);

@@ -34,6 +34,8 @@ const GIVEN_UP_BYTES: usize = 8 << 20;
 pub struct Map {
     map: Mmap,
     is_kept: AtomicBool,
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) taken: simulated::TakenPages,
 }
 
 impl Map {
@@ -51,7 +53,12 @@ impl Map {
         // writes in the data directory, which is locked.
         let map = unsafe { Mmap::map(&file)? };
         map.advise(Advice::Random)?;
-        Ok(Map { map, is_kept: AtomicBool::new(false) })
+        Ok(Map {
+            map,
+            is_kept: AtomicBool::new(false),
+            #[cfg(any(test, feature = "simulation"))]
+            taken: Default::default(),
+        })
     }
 
     /// Has the system keep what of the file comes to memory until some of it is [given back](Map::give_back): else it may take pages
@@ -66,6 +73,11 @@ impl Map {
         let kept = unsafe { mlock_with(self.map.as_ptr().cast_mut().cast(), bytes, MlockFlags::ONFAULT) };
         self.is_kept.store(kept.is_ok(), Relaxed);
         kept.is_ok()
+    }
+
+    /// Whether the system has agreed to [keep](Map::keep) it.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.is_kept.load(Relaxed)
     }
 
     /// The system may take back all of it again.
@@ -119,17 +131,15 @@ impl Map {
         populated.map_err(unreadable)
     }
 
-    /// Whether all pages of `range` are in the system's cache at this moment. It waits for no disk.
-    pub(crate) fn is_cached(&self, range: Range<usize>) -> bool {
+    /// Whether all pages of `range` are in the system's cache at this moment. It waits for no disk. `None`: the system does not tell.
+    pub(crate) fn is_cached(&self, range: Range<usize>) -> Option<bool> {
         let page_bytes = rustix::param::page_size();
-        let Some(bytes) = self.map.get(range.start / page_bytes * page_bytes..range.end) else {
-            return false;
-        };
+        let bytes = self.map.get(range.start / page_bytes * page_bytes..range.end)?;
         let mut pages = vec![0_u8; bytes.len().div_ceil(page_bytes)];
         // SAFETY: the range is within the mapping and begins at a page, and `pages` has a byte for each of its pages.
         let refused =
             unsafe { libc::mincore(bytes.as_ptr().cast_mut().cast(), bytes.len(), pages.as_mut_ptr()) };
-        refused == 0 && pages.iter().all(|page| page & 1 == 1)
+        (refused == 0).then(|| pages.iter().all(|page| page & 1 == 1))
     }
 
     /// Begins to read the pages of `range`, and waits for nothing.
@@ -229,5 +239,45 @@ fn unreadable(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(EFAULT) => io::Error::from_raw_os_error(EIO),
         _ => error,
+    }
+}
+
+/// The simulated kernel's part in a mapping: it takes pages back.
+#[cfg(any(test, feature = "simulation"))]
+mod simulated {
+    use std::collections::BTreeSet;
+    use std::ops::Range;
+    use std::sync::{Mutex, MutexGuard, PoisonError};
+
+    use crate::format::file::PAGE_BYTES;
+
+    /// The pages of a mapping that the simulated kernel has taken back. `None`: the file is a real one.
+    #[derive(Debug, Default)]
+    pub(crate) struct TakenPages(Mutex<Option<BTreeSet<usize>>>);
+
+    fn pages_of(range: &Range<usize>) -> Range<usize> {
+        range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES)
+    }
+
+    impl TakenPages {
+        fn pages(&self) -> MutexGuard<'_, Option<BTreeSet<usize>>> {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        }
+
+        /// Has the pages of this range taken back, and no others.
+        pub(crate) fn set(&self, range: Range<usize>) {
+            *self.pages() = Some(pages_of(&range).collect());
+        }
+
+        /// Notes that a range was read from the disk.
+        pub(crate) fn give_back(&self, range: &Range<usize>) {
+            if let Some(taken) = &mut *self.pages() {
+                pages_of(range).for_each(|page| _ = taken.remove(&page));
+            }
+        }
+
+        pub(crate) fn has_any(&self, range: &Range<usize>) -> Option<bool> {
+            self.pages().as_ref().map(|taken| taken.range(pages_of(range)).next().is_some())
+        }
     }
 }

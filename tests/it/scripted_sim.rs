@@ -1164,3 +1164,8 @@ fn a_kill_between_two_scripts_ends_neither() {
 fn nothing_is_logged_after_a_damaged_block() {
     on_many_seeds(storage_scripts::nothing_is_logged_after_a_damaged_block);
 }
+
+#[test]
+fn pages_that_the_system_takes_back_are_loaded_aside() {
+    on_many_seeds(cold_scripts::pages_that_the_system_takes_back_are_loaded_aside);
+}

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use crate::cache::lookups::{Lookups, ROUND_BYTES_MAX};
 use crate::cache::open_file::OpenFile;
+use crate::cache::page_checks::PageChecks;
 use crate::cache::pager::Bytes;
 use crate::file::block_states::Decompressed;
 use crate::file::places::BlockPlace;
@@ -38,6 +39,7 @@ pub struct BlockCache {
     is_scrubbed: Cell<bool>,
     /// Evicted blocks whose pages are still in the address space.
     evicted: RefCell<Vec<(Weak<OpenFile>, Ranges)>>,
+    page_checks: PageChecks,
     lookups: Lookups,
 }
 
@@ -97,6 +99,7 @@ impl BlockCache {
             hand: Cell::default(),
             is_scrubbed: Cell::new(true),
             evicted: RefCell::default(),
+            page_checks: PageChecks::default(),
             lookups: Lookups::new(bytes_max),
         }
     }
@@ -133,6 +136,45 @@ impl BlockCache {
         if let Some(error) = readers.damage.try_lock().ok().and_then(|mut damage| damage.take()) {
             self.lookups.found_damage(error);
         }
+    }
+
+    /// Looks for pages that the system has taken back. Returns the number of blocks that were found so since the last call.
+    pub fn review_pages(&self) -> u64 {
+        let (were_on, lost) = (self.page_checks.are_on(), self.page_checks.review(&self.all()));
+        if were_on || lost > 0 {
+            self.review_misses();
+        }
+        if were_on && !self.page_checks.are_on() && !runtime::mutant!("cache.lost_blocks_stay_away") {
+            self.reload_lost();
+        }
+        lost
+    }
+
+    /// Has the scrub bring back the missing blocks, if all files fit. A store that is not wholly resident takes slower paths.
+    fn reload_lost(&self) {
+        if self.all().iter().map(|open| open.reference.plain_bytes).sum::<u64>() > self.bytes_max() {
+            return;
+        }
+        for file in self.files.borrow().values() {
+            if file.open.upgrade().is_some_and(|open| !open.is_resident()) {
+                file.scrubbed_to.set(0);
+                self.is_scrubbed.set(false);
+            }
+        }
+    }
+
+    /// Has the simulated system take back all pages of the open files.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn take_pages_back(&self) {
+        for open in self.all() {
+            open.file.bytes().map().into_iter().for_each(|map| map.taken.set(0..map.len()));
+        }
+    }
+
+    /// Tells lookups whether they may miss a block.
+    fn review_misses(&self) {
+        let is_any_missing = || self.all().iter().any(|open| !open.is_resident());
+        self.lookups.set_may_miss(self.page_checks.are_on() || is_any_missing());
     }
 
     /// A file that is open already. Checkpoints of a group share their older files.
@@ -295,7 +337,7 @@ impl BlockCache {
             file.scrubbed_to.set(usize::MAX);
         }
         self.is_scrubbed.set(true);
-        self.lookups.set_may_miss(self.all().iter().any(|open| !open.is_resident()));
+        self.review_misses();
         None
     }
 

@@ -266,7 +266,7 @@ impl Lookups {
         self.0.misses.get()
     }
 
-    /// Whether any block is not resident.
+    /// Whether any block is not resident, or may have lost its pages.
     pub fn may_miss(&self) -> bool {
         self.0.may_miss.get()
     }
@@ -289,7 +289,8 @@ impl Lookups {
         self.0.loads.get()
     }
 
-    pub(super) fn count_load(&self) {
+    /// Counts a load that has ended, well or not.
+    pub fn count_load(&self) {
         self.0.loads.update(|loads| loads + 1);
     }
 

@@ -6,7 +6,8 @@
 pub(crate) mod blocks;
 pub(crate) mod lookups;
 pub(crate) mod open_file;
+mod page_checks;
 pub(crate) mod pager;
 pub(crate) mod readers;
 #[cfg(any(test, feature = "simulation"))]
-mod simulated;
+pub(crate) mod simulated;

@@ -49,6 +49,16 @@ impl Bytes {
         }
     }
 
+    /// Whether a range can be read without the disk, as far as the system's cache tells.
+    pub fn is_cached(&self, range: Range<usize>) -> bool {
+        let Bytes::Mapped(map) = self else { return true };
+        #[cfg(any(test, feature = "simulation"))]
+        if let Some(has_taken) = map.taken.has_any(&range) {
+            return !has_taken;
+        }
+        map.is_kept() || map.is_cached(range) != Some(false)
+    }
+
     /// The header, and the footer with what stands before it.
     pub fn ends(&self) -> [Range<usize>; 2] {
         [0..PAGE_BYTES.min(self.len()), self.len().saturating_sub(2 * PAGE_BYTES)..self.len()]
@@ -175,7 +185,8 @@ impl Pager {
                 context.blocking(move || open(path, COPIED_BYTES_MAX)).await
             }
             #[cfg(any(test, feature = "simulation"))]
-            Pager::Simulated => super::simulated::with_copy(disk, path, open).await,
+            Pager::Simulated => (super::simulated::with_copy(disk, path, open).await)
+                .inspect(|bytes| bytes.map().into_iter().for_each(|map| map.taken.set(0..0))),
         }
     }
 
@@ -204,6 +215,9 @@ impl Pager {
             Pager::Simulated => {
                 let files = reads.iter().map(|read| (&*read.path, &*read.bytes, &*read.ranges));
                 super::simulated::read(disk, files).await?;
+                for (map, ranges) in reads.iter().filter_map(|read| Some((read.bytes.map()?, &read.ranges))) {
+                    ranges.iter().for_each(|range| map.taken.give_back(range));
+                }
                 run(&reads)
             }
         }

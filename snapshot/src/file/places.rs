@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::ops::{Deref, Range};
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::error::SnapshotError;
 use crate::file::block::{Block, Item};
@@ -19,7 +21,52 @@ pub(super) fn charge_of(entry: &IndexEntry) -> usize {
     entry.plain_bytes() * if entry.is_compressed() { COPY_WEIGHT } else { 1 }
 }
 
+/// A search for a resident block to check passes this many others.
+const SAMPLED_BLOCKS_MAX: usize = 256;
+
+/// What a file knows of the pages below its raw blocks.
+pub(crate) struct PageCheck<B> {
+    /// Whether a range of the file can be read without the disk.
+    are_cached: fn(&B, Range<usize>) -> bool,
+    /// The blocks that the system has taken back, as far as they were found since the last [`PageCheck::take_lost`].
+    lost: AtomicU64,
+}
+
+impl<B> PageCheck<B> {
+    pub fn new(are_cached: fn(&B, Range<usize>) -> bool) -> PageCheck<B> {
+        PageCheck { are_cached, lost: 0.into() }
+    }
+
+    pub fn take_lost(&self) -> u64 {
+        self.lost.swap(0, Relaxed)
+    }
+}
+
 impl<B: Deref<Target = [u8]>> SortedFile<B> {
+    /// Whether a resident block can be read without the disk. If the system has taken a page of it back, it is evicted.
+    #[cold]
+    pub(super) fn check_pages(&self, number: usize, entry: &IndexEntry) -> bool {
+        if entry.is_compressed() || (self.pages.are_cached)(self.bytes(), block_range(entry)) {
+            return true;
+        }
+        runtime::mark!("cache.page_lost");
+        self.pages.lost.fetch_add(self.blocks.evict(number, charge_of(entry)).into(), Relaxed);
+        false
+    }
+
+    /// Checks the pages of the resident block at or soon behind `place`, which is taken modulo the number of blocks.
+    pub(crate) fn sample_pages(&self, place: usize) {
+        let (Some(first), true) = (place.checked_rem(self.blocks.len()), self.has_section(Section::Index))
+        else {
+            return;
+        };
+        if let Some(number) = (first..first + SAMPLED_BLOCKS_MAX).find(|number| self.blocks.has(*number))
+            && let Ok(Some(place)) = self.place(number)
+        {
+            self.check_pages(number, &place.entry);
+        }
+    }
+
     /// Evicts blocks, going round from block `hand` on, until `bytes` of them are evicted or each was looked at
     /// twice: first those that were not used since it came by. Adds the ranges that whole pages of are no longer needed, and answers
     /// how many bytes were evicted, and where to go on; `None` at the end of the file.

@@ -152,3 +152,23 @@ fn files_are_kept_while_they_are_open_also_an_empty_one() {
     drop(files);
     assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 1);
 }
+
+#[test]
+fn a_block_whose_pages_the_system_has_taken_back_is_missed_and_loaded_again() {
+    let (mut group, _) = cold(&[8000], u64::MAX);
+    group.restart(true).unwrap();
+    let (cache, rounds) = (&group.loader.cache, |number| rounds_of_get(&group, number).len());
+    assert_eq!((cache.review_pages(), cache.lookups().may_miss(), rounds(40_000)), (0, false, 0));
+    cache.take_pages_back();
+    assert!(cache.review_pages() > 0 && cache.lookups().may_miss());
+    assert_eq!([rounds(40_000), rounds(40_000), rounds(60_000)], [1, 0, 1]);
+    cache.review_pages();
+    assert_eq!(rounds(40_000), 0, "its pages are there in the next period too");
+
+    cache.take_pages_back();
+    assert!(cache.review_pages() > 0);
+    assert_eq!(rounds(40_000), 1);
+    (0..8000).for_each(|number| _ = rounds(number * 10));
+    let lost: u64 = (0..1000).map(|_| cache.review_pages()).sum();
+    assert!(lost > 100 && !cache.lookups().may_miss(), "the checks end when no more than {lost} are lost");
+}

@@ -22,10 +22,13 @@ fn the_counts_of_a_cache_hold_in_every_interleaving() {
         let (blocks, block) = (Arc::new(BlockStates::new(1)), || Some(Arc::from(*b"raw")));
         blocks.set(0, 10, block());
         assert!(!blocks.pass(0, 10));
+        blocks.begin_period(true);
         let readers = [false, true].map(|loads| {
             let blocks = Arc::clone(&blocks);
             loom::thread::spawn(move || {
-                if !blocks.use_block(0) && loads {
+                // The thread that loads finds that the system has taken a page back.
+                let has_pages = || !loads || (blocks.evict(0, 10), false).1;
+                if !blocks.use_block(0, has_pages) && loads {
                     blocks.set(0, 10, block());
                 }
             })

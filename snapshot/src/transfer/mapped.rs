@@ -28,7 +28,7 @@ impl MappedFile {
 
     /// Whether the system has all of a chunk in memory.
     pub(super) fn has(&self, range: &Range<usize>) -> bool {
-        self.map.is_cached(range.clone())
+        self.map.is_cached(range.clone()) == Some(true)
     }
 
     /// A chunk and its checksum. The blocking thread touches its pages first, so one that has just gone stops no shard.

@@ -106,6 +106,8 @@ impl World {
             }
             Fault::Pause => {
                 let for_us = self.random.u64(10_000..4_000_000);
+                // The system takes back the pages of a process that does not run.
+                self.machines[machine].running().into_iter().for_each(|node| node.take_pages_back());
                 self.pause(machine, for_us);
             }
             Fault::Partition => self.part(),

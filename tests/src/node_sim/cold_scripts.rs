@@ -440,3 +440,35 @@ pub fn cold_values_are_freed_in_a_small_cache(mut random: Rng, trace: Trace) {
     script.claim((1..BLOCKS_MAX).contains(&blocks), &format!("{blocks} blocks were loaded"));
     script.end();
 }
+
+/// All blocks are resident until the system takes their pages back. A read then waits aside for its block, and a SET needs none.
+/// Blocks that nobody reads come back once the shortage is over.
+pub fn pages_that_the_system_takes_back_are_loaded_aside(mut random: Rng, trace: Trace) {
+    let (mut script, _, value) = with_cold_keys_and(&mut random, trace, |profile| {
+        (profile.mapped_bytes_max, profile.groups) = (u64::MAX, 1);
+    });
+    let keys = Vec::from_iter((0..200).map(|key| format!("k{key}")));
+    write_all(&mut script, &Vec::from_iter(keys.iter().map(|key| format!("SET {key} {value}"))));
+    script.save(0);
+    script.pass(3000 * MS);
+    script.put(0, "hot", "1");
+    script.world.machines[0].running().into_iter().for_each(|node| node.take_pages_back());
+    script.pass(110 * MS);
+
+    let before = loaded(&mut script);
+    script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
+    script.send_aside(0, "GET k0");
+    ["GET hot", "SET k1 new"].into_iter().for_each(|line| claim_at_once(&mut script, 0, line));
+    let replies = script.pipeline(0, &Vec::from_iter(keys[2..].iter().map(|key| format!("GET {key}"))));
+    script.claim(replies == vec![bulk(&value); keys.len() - 2], "the keys have other values");
+    let blocks = loaded(&mut script) - before;
+    script.claim(blocks >= keys.len() as u64 / 3, &format!("only {blocks} blocks were loaded again"));
+
+    script.world.machines[0].running().into_iter().for_each(|node| node.take_pages_back());
+    script.pass(60_000 * MS);
+    let before = loaded(&mut script);
+    script.pipeline(0, &Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
+    let blocks = loaded(&mut script) - before;
+    script.claim(blocks == 0, &format!("{blocks} blocks have not come back by themselves"));
+    script.end();
+}

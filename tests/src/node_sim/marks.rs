@@ -105,6 +105,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("apply.cold", BySeeds),
     ("load.hurried", BySeeds),
     ("cache.evicted", BySeeds),
+    ("cache.page_lost", BySeeds),
     ("cache.only_verified", BySeeds),
     ("blocks.damaged", BySeeds),
     ("blocks.unreadable", BySeeds),

@@ -213,6 +213,7 @@ metrics! {
         blocks_brought_total: Counter, "blocks of about 16 KiB that were read and verified";
         blocks_hits_total: Counter, "lookups of a key in sorted files that needed no block loaded, approximately";
         blocks_misses_total: Counter, "lookups that did; a GET counts once for each file from which it loads a block";
+        blocks_reclaimed_total: Counter, "blocks whose pages the system was found to have taken back. It grows while memory is short";
         blocks_waits_total: Counter, "loads of blocks that requests or entries of a group have waited for. If this grows while `blocks_bytes` is at its limit, give the node more memory";
     }
     "Read snapshots"

@@ -1009,6 +1009,10 @@ impl<D: Disk> Shard<D> {
         self.store.is_scrubbed()
     }
 
+    pub(crate) fn take_pages_back(&self) {
+        self.store.take_pages_back();
+    }
+
     pub(crate) fn silence(&self) {
         self.turn.directory.set_dead();
     }

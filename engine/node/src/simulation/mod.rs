@@ -396,6 +396,11 @@ impl<D: Disk> Node<D> {
         self.running(shard).is_some_and(Shard::has_seen_files)
     }
 
+    /// Has the system take back all pages of its mapped files, as it does when memory is short.
+    pub fn take_pages_back(&self) {
+        (0..self.shards()).filter_map(|shard| self.running(shard)).for_each(Shard::take_pages_back);
+    }
+
     /// The log of a shard.
     pub fn log(&self, shard: u16) -> Option<&raftlog::Log<D>> {
         Some(&self.running(shard)?.log)

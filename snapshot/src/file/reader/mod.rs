@@ -19,7 +19,7 @@ use crate::file::hash::key_hash;
 use crate::file::layout::{Layout, Summary, check_file_bytes, decode_footer, decode_header};
 use crate::file::order::OrderCheck;
 use crate::file::pins::Pins;
-use crate::file::places::{BlockPlace, charge_of};
+use crate::file::places::{BlockPlace, PageCheck, charge_of};
 use crate::format::file::{FOOTER_BYTES, IndexEntry};
 use crate::format::manifest::FileReference;
 
@@ -41,6 +41,7 @@ pub struct SortedFile<B> {
     /// The sections in memory that the system cannot take back.
     section_copies: [OnceLock<Box<[u8]>>; 2],
     pub(crate) blocks: BlockStates,
+    pub(crate) pages: PageCheck<B>,
 }
 
 /// What a lookup does at a block that is not resident.
@@ -86,8 +87,8 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
             layout,
             sections_checked: Default::default(),
             section_copies: Default::default(),
-
             blocks,
+            pages: PageCheck::new(|_, _| true),
         })
     }
 
@@ -292,7 +293,8 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         Reader { access, pins }: Reader<'a>,
     ) -> Result<Block<'a>, SnapshotError> {
         let (stored, id) = (&self.bytes[block_range(entry)], (self.bytes.as_ptr().addr(), number));
-        let is_resident = access != Access::Peek && self.blocks.use_block(number);
+        let is_resident =
+            access != Access::Peek && self.blocks.use_block(number, || self.check_pages(number, entry));
         let known = match entry.is_compressed() {
             false => is_resident.then_some(stored),
             true => pins.get(id).or_else(|| Some(pins.share(id, self.blocks.decompressed(number)?))),

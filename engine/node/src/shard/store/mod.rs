@@ -380,6 +380,10 @@ impl<D: Disk> Store<D> {
         self.checkpoints.files().loader.cache.is_scrubbed()
     }
 
+    pub(super) fn take_pages_back(&self) {
+        self.checkpoints.files().loader.cache.take_pages_back();
+    }
+
     pub(super) fn has_pending_records(&self) -> bool {
         self.checkpoints.pending().next().is_some()
     }

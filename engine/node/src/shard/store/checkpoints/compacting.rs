@@ -306,6 +306,7 @@ impl<D: Disk> Checkpoints<D> {
             / (0..turn.directory.placement.shards).map(weight).sum::<u128>();
         cache.set_bytes_max(u64::try_from(part).unwrap_or(u64::MAX));
         cache.review_readers();
+        metrics.blocks_reclaimed_total.add(cache.review_pages());
         let (hits, misses) = cache.lookups().hits_and_misses();
         metrics.blocks_bytes.set(cache.bytes());
         metrics.blocks_hits_total.set(hits.max(metrics.blocks_hits_total.get()));
