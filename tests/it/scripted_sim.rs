@@ -1169,3 +1169,23 @@ fn nothing_is_logged_after_a_damaged_block() {
 fn pages_that_the_system_takes_back_are_loaded_aside() {
     on_many_seeds(cold_scripts::pages_that_the_system_takes_back_are_loaded_aside);
 }
+
+#[test]
+fn cold_keys_expire_beside_other_requests() {
+    on_many_seeds(cold_scripts::cold_keys_expire_beside_other_requests);
+}
+
+#[test]
+fn a_mass_expiry_reads_each_block_about_once() {
+    on_many_seeds(cold_scripts::a_mass_expiry_reads_each_block_about_once);
+}
+
+#[test]
+fn a_mass_expiry_goes_on_under_steady_requests() {
+    on_many_seeds(cold_scripts::a_mass_expiry_goes_on_under_steady_requests);
+}
+
+#[test]
+fn a_mass_expiry_outlasts_its_leader() {
+    on_many_seeds(cold_scripts::a_mass_expiry_outlasts_its_leader);
+}

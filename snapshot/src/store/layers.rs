@@ -320,6 +320,14 @@ impl Store {
         self.range_below(None, ends, Way::Up(Detail::Briefs)).briefs()
     }
 
+    /// The same with `None` for each key that has a tombstone. A caller can so bound its work among any number of those.
+    pub fn briefs_and_tombstones<'a>(
+        &'a self,
+        ends: Ends<'_>,
+    ) -> impl Iterator<Item = Result<(&'a [u8], Option<Brief<'a>>), NotYet>> + use<'a> {
+        self.range_below(None, ends, Way::Up(Detail::Briefs)).briefs_and_tombstones()
+    }
+
     /// Visits all keys in order, for a tool. It holds few blocks at a time.
     ///
     /// # Errors
@@ -393,7 +401,7 @@ impl Store {
         looked
     }
 
-    /// Whether it has files, and some block of its shard is not resident.
+    /// Whether it has files, and some block of its shard is not resident or may have lost its pages.
     pub fn may_miss(&self) -> bool {
         self.rows.files.as_ref().is_some_and(|files| files.lookups.may_miss())
     }
@@ -426,7 +434,7 @@ impl Store {
         self.rows.files.as_ref().map_or(usize::MAX, |files| files.lookups.keys_ahead_max())
     }
 
-    /// Whether no read misses a block.
+    /// Whether all of its blocks count as resident.
     pub fn is_resident(&self) -> bool {
         self.rows.files.as_ref().is_none_or(|files| files.is_resident())
     }
@@ -450,6 +458,11 @@ impl Store {
             + self.rows.table.bytes()
             + others
             + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes_from(0))
+    }
+
+    /// The items in its open files, with tombstones and hidden ones: the steps of a scan of them all.
+    pub fn file_items(&self) -> u64 {
+        self.rows.files.as_ref().map_or(0, Saved::items)
     }
 
     /// The memory of the changes since the last flush began.

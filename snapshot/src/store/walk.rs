@@ -326,11 +326,23 @@ impl<'a> Items<'a> {
 
     /// The keys that exist, of a walk for [`Detail::Briefs`].
     pub(super) fn briefs(mut self) -> impl Iterator<Item = Result<(&'a [u8], Brief<'a>), NotYet>> {
+        std::iter::from_fn(move || Some(self.next()?.map(|(key, value)| (key, self.brief(value)))))
+    }
+
+    /// The same with `None` for each deleted key.
+    pub(super) fn briefs_and_tombstones(
+        mut self,
+    ) -> impl Iterator<Item = Result<(&'a [u8], Option<Brief<'a>>), NotYet>> {
         std::iter::from_fn(move || {
-            Some(self.next()?.map(|(key, value)| {
-                (key, if self.was_brief { Brief::decode(value) } else { Brief::whole(value) })
-            }))
+            Some(
+                self.next_entry()?.map(|(key, value)| (key, (!is_deleted(value)).then(|| self.brief(value)))),
+            )
         })
+    }
+
+    /// The front of the last value.
+    fn brief(&self, value: &'a [u8]) -> Brief<'a> {
+        if self.was_brief { Brief::decode(value) } else { Brief::whole(value) }
     }
 }
 

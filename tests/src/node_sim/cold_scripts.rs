@@ -472,3 +472,124 @@ pub fn pages_that_the_system_takes_back_are_loaded_aside(mut random: Rng, trace:
     script.claim(blocks == 0, &format!("{blocks} blocks have not come back by themselves"));
     script.end();
 }
+
+/// The keys that a machine has removed as expired since its start.
+fn expired(script: &mut Script, machine: usize) -> u64 {
+    let info = script.ask_at_once(machine, "INFO stats").and_then(|info| info.text()).unwrap_or_default();
+    info.lines().find_map(|line| line.strip_prefix("expired_keys:")?.parse().ok()).unwrap_or(0)
+}
+
+/// Keys on the disk expire while the disk hangs. Other requests go on, and see none of them afterwards.
+pub fn cold_keys_expire_beside_other_requests(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 1);
+    write_all(&mut script, &Vec::from_iter((0..10).map(|key| format!("PEXPIRE k{key} 4000"))));
+    let due_us = script.now_us() + 4000 * MS;
+    script.save(0);
+    script.pass(2000 * MS);
+    script.put(0, "hot", "1");
+    script.pass(due_us - 300 * MS - script.now_us());
+    script.disk(0).freeze_reads_until(script.now_us() + 900 * MS);
+    for _ in 0..8 {
+        ["GET hot", "INCR hot"].into_iter().for_each(|line| claim_at_once(&mut script, 0, line));
+        script.pass(90 * MS);
+    }
+    script.pass(5000 * MS);
+    let replies = script.pipeline(random.usize(..nodes), &["EXISTS k0 k9 k10", "DBSIZE"].map(String::from));
+    script.claim(replies.first() == Some(&Value::Integer(1)), &format!("the keys give {replies:?}"));
+    let count = expired(&mut script, 0);
+    script.claim(count == 10, &format!("{count} keys have expired"));
+    script.end();
+}
+
+const EXPIRING_KEYS: u64 = 8000;
+
+/// A cluster whose cache holds a fifth of its keys, at the moment when those expire. Every hundredth key stays, and so does a hash.
+fn at_a_mass_expiry(random: &mut Rng, trace: Trace) -> (Script, usize) {
+    let (mut script, nodes) = on_files(random, trace, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        profile.mapped_bytes_max = 1_000_000;
+    });
+    let time = script.ask_at_once(0, "EVAL \"return redis.call('TIME')[1]+0\" 0");
+    let Some(Value::Integer(seconds)) = time else { panic!("a calm cluster tells its time") };
+    let (at, mut text) = (seconds + 31, |bytes| String::from_iter((0..bytes).map(|_| random.alphanumeric())));
+    for some in 0..EXPIRING_KEYS / 250 {
+        let pairs = String::from_iter((0..250).map(|key| format!(" k{} {}", some * 250 + key, text(200))));
+        write_all(&mut script, &[format!("MSETEX 250{pairs} EXAT {at}")]);
+    }
+    let fields = String::from_iter((0..300).map(|field| format!(" {field} {}", text(50))));
+    write_all(
+        &mut script,
+        &[format!("HSET gone{fields}"), format!("EXPIREAT gone {at}"), format!("HSET h{fields}")],
+    );
+    (0..nodes).for_each(|machine| script.save(machine));
+    script.pass(2000 * MS);
+    write_all(
+        &mut script,
+        &Vec::from_iter((0..EXPIRING_KEYS).step_by(100).map(|key| format!("SET k{key} stays"))),
+    );
+    // The expiry takes a few milliseconds, and the clocks differ by more.
+    script.pass((at * 1000 - 300 - script.wall_ms()).cast_unsigned() * MS);
+    while script.pipeline(0, &["EXISTS k1".to_owned()]) == [Value::Integer(1)] {
+        script.pass(300);
+    }
+    (script, nodes)
+}
+
+fn claim_lasting_keys(script: &mut Script, machine: usize) {
+    let reply = script.ask(machine, "KEYS [kgh]*");
+    let count = if let Some(Value::Array(keys)) = reply { keys.len() as u64 } else { 0 };
+    script.claim(count == EXPIRING_KEYS / 100 + 1, &format!("{count} keys are left"));
+    let fields = script.ask(machine, "HLEN h");
+    script.claim(fields == Some(Value::Integer(300)), &format!("the lasting hash has {fields:?}"));
+}
+
+/// Thousands of cold keys expire in one millisecond. The leader takes them in their own order, and so loads far fewer blocks than keys.
+pub fn a_mass_expiry_reads_each_block_about_once(mut random: Rng, trace: Trace) {
+    let (mut script, _) = at_a_mass_expiry(&mut random, trace);
+    let before = loaded(&mut script);
+    script.pass(10_000 * MS);
+    let (count, blocks) = (expired(&mut script, 0), loaded(&mut script) - before);
+    script.claim(count == EXPIRING_KEYS / 100 * 99 + 1, &format!("{count} keys have expired"));
+    script.claim(blocks < EXPIRING_KEYS / 8, &format!("{blocks} blocks were loaded"));
+    claim_lasting_keys(&mut script, 0);
+    script.end();
+}
+
+/// The group is never idle during a long pipeline of reads that need a time entry, or of scripts. The keys expire meanwhile.
+pub fn a_mass_expiry_goes_on_under_steady_requests(mut random: Rng, trace: Trace) {
+    let (mut script, _) = at_a_mass_expiry(&mut random, trace);
+    for line in ["SORT_RO absent", "EVAL \"return redis.call('incr',KEYS[1])\" 1 count"] {
+        let mut lines = vec![line; 20_000];
+        (lines[0], lines[19_999]) = ("DBSIZE", "DBSIZE");
+        let replies = script.pipeline(0, &Vec::from_iter(lines.into_iter().map(String::from)));
+        let counts = (replies.first(), replies.last());
+        let has_gone_on = matches!(counts, (Some(Value::Integer(first)), Some(Value::Integer(last))) if *last < (first - 1000).max(100));
+        script.claim(has_gone_on, &format!("before and after {line} there are {counts:?} keys"));
+    }
+    script.end();
+}
+
+/// The leader hands over or is killed in the middle of a scan. Each replica removes all expired keys, and no other.
+pub fn a_mass_expiry_outlasts_its_leader(mut random: Rng, trace: Trace) {
+    let (mut script, nodes) = at_a_mass_expiry(&mut random, trace);
+    runtime::probe::take_marks();
+    // The whole scan takes a few milliseconds.
+    let scans = (0..100_000).any(|_| {
+        script.pass(50);
+        runtime::probe::take_marks().contains_key("expiry.scans")
+    });
+    script.claim(scans, "no scan begins");
+    if nodes == 1 || random.bool() {
+        script.restart(0)
+    } else {
+        script.begin_transfer(0, 1)
+    }
+    script.pass(15_000 * MS);
+    for machine in 0..nodes {
+        let info = script.ask(machine, "INFO keyspace").and_then(|info| info.text()).unwrap_or_default();
+        let bytes = dataset_bytes(&mut script, machine);
+        script.claim(bytes < 100_000, &format!("machine {machine} has {bytes} bytes: {info}"));
+    }
+    claim_lasting_keys(&mut script, random.usize(..nodes));
+    script.end();
+}

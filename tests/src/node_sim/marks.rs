@@ -106,6 +106,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("load.hurried", BySeeds),
     ("cache.evicted", BySeeds),
     ("cache.page_lost", BySeeds),
+    ("expiry.scans", Elsewhere("tests/it/scripted_sim.rs: a mass expiry of cold keys reaches it")),
     ("cache.only_verified", BySeeds),
     ("blocks.damaged", BySeeds),
     ("blocks.unreadable", BySeeds),

@@ -272,7 +272,13 @@ impl<S: App> App for Witnessed<S> {
         let is_bundle = app::bundle::Bundle::logged(command).is_some();
         let hangs_on_time = match Command::decode(command) {
             Ok(Command::Call(call)) => !is_append(&call),
-            other => is_bundle || matches!(other, Ok(Command::Time { .. } | Command::Shift { .. })),
+            other => {
+                is_bundle
+                    || matches!(
+                        other,
+                        Ok(Command::Time { .. } | Command::Expire { .. } | Command::Shift { .. })
+                    )
+            }
         };
         let step = Step::decode(command);
         let is_step = step.is_some();

@@ -35,7 +35,7 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
-    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`, `expiry` and `jobs`.
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large` and `jobs`.
     #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
     write: Option<PathBuf>,
 }

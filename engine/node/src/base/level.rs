@@ -82,3 +82,6 @@ pub const BUNDLES: Feature = Feature { what: "a bundle of commands", needs: Leve
 
 /// The map's keys are stored with their revisions. Its transactions and read snapshots rest on that.
 pub const DATING: Feature = Feature { what: "a transaction or snapshot of a map", needs: Level(4) };
+
+/// Time entries that name the range in which they remove expired keys.
+pub const RANGED_EXPIRY: Feature = Feature { what: "expiry by ranges", needs: Level(4) };

@@ -1,6 +1,9 @@
 //! The commands of the key-value machine. They borrow their bytes from a request or from an entry.
 
+use std::ops::Range;
+
 use crate::base::dialect::Dialect;
+use crate::base::hash::Position;
 use crate::base::limits::{DATABASES, Limits};
 pub use crate::base::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::entry::codec::Reader;
@@ -77,6 +80,8 @@ pub enum Command<'a> {
     Prune { ms: u64, keys: List<'a> },
     /// Advances the group's clock. A leader proposes it when a key expires.
     Time { ms: u64 },
+    /// The same, but it removes only the expired keys of a range of deadlines or of keys, which may be empty. It needs feature level 4.
+    Expire { ms: u64, range: Range<Position> },
     /// The group's time is `ms`, and runs `ahead_ms` ahead of the wall clock from here on. It needs feature level 3.
     Shift { ms: u64, ahead_ms: u64 },
     /// A `Call`, `Batch` or `Wait` whose calls may each answer `reply_bytes`. With `is_muted` their replies are dropped: the
@@ -237,6 +242,7 @@ impl Command<'_> {
                 | Flush
                 | Batch(_)
                 | Time { .. }
+                | Command::Expire { .. }
                 | Command::Shift { .. }
                 | Command::Wait(_)
                 | Command::Stage(_)

@@ -104,7 +104,7 @@ impl App for Kv {
                 .map(|due| Decided::own(self.bounded(due)))
                 .collect(),
             Matter::Expiry(request) => {
-                let time = || Decided::own(self.bounded(Command::Time { ms: unix_ms }.to_vec()));
+                let time = || Decided::own(self.bounded(self.time_entry(unix_ms)));
                 (self.holds_until_ms(request, unix_ms) <= unix_ms).then(time).into_iter().collect()
             }
             Matter::Handover => {
@@ -403,13 +403,14 @@ impl Kv {
         self.has_neighbours().then_some(self)
     }
 
-    /// When the next key expires, or a stage or the turn of a waiter lapses.
+    /// When the next stage or turn of a waiter lapses.
+    fn lapse_ms(&self) -> u64 {
+        self.databases.queues.due_ms().min(self.databases.stages.due_ms())
+    }
+
+    /// The same, or when the next key expires.
     fn deadline_ms(&self) -> u64 {
-        self.databases
-            .first_due
-            .deadline_ms()
-            .min(self.databases.queues.due_ms())
-            .min(self.databases.stages.due_ms())
+        self.databases.first_due.deadline_ms().min(self.lapse_ms())
     }
 
     /// Whether its leader is to append an empty bundle, so that the large values to come [keep their parts](super::drawing) in their partitions.
@@ -421,20 +422,32 @@ impl Kv {
     }
 
     fn due_ms(&self) -> u64 {
+        self.databases.first_due.deadline_ms().min(self.due_ms_without_keys())
+    }
+
+    /// When an entry is due for another reason than expired keys.
+    fn due_ms_without_keys(&self) -> u64 {
         if self.due_eviction().is_some() || self.lacks_counters() {
             0
         } else {
-            self.deadline_ms().min(self.databases.first_field_ms)
+            self.lapse_ms().min(self.databases.first_field_ms)
         }
     }
 
     /// The eviction, the pruning or the time entry that is due before `request`, if one is.
     fn due_before(&self, unix_ms: u64, request: Option<&[u8]>) -> Option<Vec<u8>> {
-        let time = || Command::Time { ms: unix_ms }.to_vec();
+        let time = || self.time_entry(unix_ms);
         // What an idle leader proposes comes here again as a request, and gets the eviction or pruning in front of it.
         let Some(request) = request else {
-            return (self.due_ms() <= unix_ms && !self.holds_removals_back(self.due_ms(), unix_ms))
-                .then(time);
+            if self.due_ms() > unix_ms || self.holds_removals_back(self.due_ms(), unix_ms) {
+                return None;
+            }
+            let others = || (self.due_ms_without_keys() <= unix_ms).then(time);
+            return if self.has_cold_expiry() {
+                self.choose_cold_expiry(unix_ms).or_else(others)
+            } else {
+                Some(time())
+            };
         };
         // The queries of a transaction that only reads may meet any key, as a time entry does.
         let request = match Step::decode(request).map(|step| step.action) {
@@ -446,10 +459,16 @@ impl Kv {
             .or_else(|| self.choose_pruning(request, unix_ms))
             .or_else(|| {
                 (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(|| {
-                    matches!(Command::decode(request), Ok(Command::Time { .. }))
-                        .then(|| self.choose_expiries(unix_ms))
-                        .flatten()
-                        .unwrap_or_else(time)
+                    let removal = match Command::decode(request) {
+                        Ok(Command::Time { .. }) => self.choose_expiries(unix_ms),
+                        Ok(Command::Expire { .. }) => None,
+                        // Under steady requests a group is never idle.
+                        _ if self.has_cold_expiry() && !runtime::mutant!("expiry.yields_to_requests") => {
+                            self.choose_cold_expiry(unix_ms)
+                        }
+                        _ => None,
+                    };
+                    removal.unwrap_or_else(time)
                 })
             })
             .or_else(|| {
@@ -519,7 +538,9 @@ impl Kv {
             decider.put_back_calls(counted);
         }
         *self.group.decider.borrow_mut() = decider;
-        let to_command = |redis::Decided { reply, entry, published }| match entry {
+        let to_command = |redis::Decided { reply, entry, published }| match entry
+            .map(|entry| self.without_cold_removals(entry))
+        {
             Some(command) if self.has_neighbours() => {
                 Decided::Write { command: self.bounded(command), reply, published }
             }
@@ -559,15 +580,16 @@ impl Kv {
     /// Reads what applying a command will read.
     pub(super) fn look_at(&self, command: &Command<'_>, level: Level) {
         match command {
-            Command::Time { ms } => self.look_at_due(*ms, None),
+            Command::Time { ms } => self.look_at_due(*ms, None, None),
+            Command::Expire { ms, range } => self.look_at_due(*ms, None, Some(range)),
             Command::Prune { ms, .. } => {
-                self.look_at_due(*ms, None);
+                self.look_at_due(*ms, None, None);
                 self.first_field_deadline_ms();
                 self.limits.set(Limits::RELEASED);
                 redis::rehearse(self, command);
             }
             Command::Evict { ms, keys, .. } => {
-                self.look_at_due(*ms, None);
+                self.look_at_due(*ms, None, None);
                 for (db, key) in keys.in_databases() {
                     self.stored(self.databases.position(db, key), key);
                 }

@@ -14,7 +14,7 @@ use super::parts::Owned;
 
 /// The most expired keys that one time entry of the log removes, which takes under a millisecond. The leader appends
 /// further time entries while expired keys are left.
-const REMOVED_MAX: usize = 512;
+pub(super) const REMOVED_MAX: usize = 512;
 
 /// The most keys of an emptied database that one slice of background work frees.
 const FREED_MAX: usize = 512;
@@ -24,10 +24,19 @@ pub(super) const ROUNDS_MAX: u32 = 16;
 
 /// Keys that have expired.
 struct Expired {
-    deadline: Position,
+    /// The deadline by which they were found, if by any.
+    deadline: Option<Position>,
     position: Position,
     db: Option<u8>,
     keys: Vec<(Vec<u8>, (Weight, Owned))>,
+}
+
+impl Expired {
+    /// Whether a transaction has locked one of them.
+    fn is_spared(&self, spared: Option<&Spared>) -> bool {
+        let (Some(Spared::Keys(locked)), Some(db)) = (spared, self.db) else { return false };
+        self.keys.iter().any(|(key, _)| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
+    }
 }
 
 /// What a scan for keys to free does about a block that is not in memory.
@@ -132,31 +141,61 @@ impl Kv {
         expires || looked.is_err() || has_patterns || !names_keys && !counts
     }
 
-    /// Some keys that have expired by `now_ms`, in order of deadline, and the first deadline that is left.
-    fn expired(&self, now_ms: u64, spared: Option<&Spared>) -> (Vec<Expired>, Position) {
+    /// Some keys that have expired by `now_ms`, in order of deadline, and the first deadline that may be left. No deadline from `end` on is read.
+    fn expired(&self, now_ms: u64, spared: Option<&Spared>, end: Position) -> (Vec<Expired>, Position) {
         let (mut removed, mut expired, mut first_spared) = (0, Vec::new(), None);
-        for (deadline, of, _) in self.all_from(self.databases.first_due) {
+        for (deadline, of, _) in self.briefs_until(self.databases.first_due, Bound::Excluded(&end.to_saved()))
+        {
             if deadline.deadline_ms() > now_ms || removed >= REMOVED_MAX {
                 return (expired, first_spared.unwrap_or(deadline));
             }
             let Some((position, _)) = Position::from_saved(of) else { continue };
-            // None: the database was emptied, or the slot is not this group's.
-            let db = self
-                .databases
-                .of(position)
-                .filter(|_| !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire"));
+            let db = self.database_to_expire(position);
             // A deadline may be left from an older value that was overwritten without being read.
             let keys = db.map(|_| self.expired_at(position, now_ms)).unwrap_or_default();
-            if let (Some(Spared::Keys(locked)), Some(db)) = (spared, db)
-                && keys.iter().any(|(key, _)| locked.numbers.binary_search(&lock_number(db, key)).is_ok())
-            {
+            let found = Expired { deadline: Some(deadline), position, db, keys };
+            if found.is_spared(spared) {
                 first_spared.get_or_insert(deadline);
                 continue;
             }
-            removed += keys.len().max(1);
-            expired.push(Expired { deadline, position, db, keys });
+            removed += found.keys.len().max(1);
+            expired.push(found);
         }
-        (expired, first_spared.unwrap_or(Position::END))
+        (expired, first_spared.unwrap_or(end))
+    }
+
+    /// The keys of a range that have expired by `now_ms`, as far as it lies in the database in which it begins.
+    fn expired_within(&self, range: &Range<Position>, now_ms: u64, spared: Option<&Spared>) -> Vec<Expired> {
+        let (start, mut expired) = (range.start, Vec::<Expired>::new());
+        let space = start.space().filter(|_| self.databases.of(start).is_some());
+        let end =
+            space.map_or(start, |space| Position::slot_start(redis::SLOT_COUNT).within(space)).min(range.end);
+        if start >= end {
+            return expired;
+        }
+        for (position, key, brief) in self.briefs_until(start, Bound::Excluded(&end.to_saved())) {
+            let Some(db) = brief.is_due(now_ms).then(|| self.database_to_expire(position)).flatten() else {
+                continue;
+            };
+            let key = self.weighed(position, key, brief).map(|weighed| (key.to_vec(), weighed));
+            match expired.last_mut().filter(|last| last.position == position) {
+                Some(last) => last.keys.extend(key),
+                None => expired.push(Expired {
+                    deadline: None,
+                    position,
+                    db: Some(db),
+                    keys: Vec::from_iter(key),
+                }),
+            }
+        }
+        expired.retain(|found| !found.is_spared(spared));
+        expired
+    }
+
+    /// The database of a position. `None`: it was emptied, or the slot is not this group's.
+    pub(super) fn database_to_expire(&self, position: Position) -> Option<u8> {
+        let is_visible = !self.is_hidden(position) || runtime::mutant!("moving.hidden_keys_expire");
+        self.databases.of(position).filter(|_| is_visible)
     }
 
     /// The keys at a position that have expired by `now_ms`.
@@ -164,30 +203,52 @@ impl Kv {
         let keys = self
             .briefs_until(position, Bound::Excluded(&position.next().to_saved()))
             .take_while(|found| found.0 == position);
-        let keys = keys.filter(|(_, _, brief)| brief.front.expires.is_some_and(|at| at.get() <= now_ms));
+        let keys = keys.filter(|(_, _, brief)| brief.is_due(now_ms));
         keys.filter_map(|(_, key, brief)| Some((key.to_vec(), self.weighed(position, key, brief)?))).collect()
     }
 
-    /// Reads what [`remove_some_expired`](Self::remove_some_expired) will read at that time.
-    pub(super) fn look_at_due(&self, now_ms: u64, spared: Option<&Spared>) {
-        let now_ms = now_ms.max(self.databases.now_ms);
-        if self.databases.first_due.deadline_ms() <= now_ms {
-            self.expired(now_ms, spared);
+    /// What an entry removes at a time, within the range of a [`Command::Expire`] if it has one. If it goes by the deadlines,
+    /// also the first of those that may be left.
+    fn due(
+        &self,
+        now_ms: u64,
+        spared: Option<&Spared>,
+        range: Option<&Range<Position>>,
+    ) -> (Vec<Expired>, Option<Position>) {
+        let (first_due, end) = (self.databases.first_due, range.map_or(Position::END, |range| range.end));
+        match range {
+            Some(keys) if keys.start < Position::DEADLINES => {
+                (self.expired_within(keys, now_ms, spared), None)
+            }
+            _ if first_due.deadline_ms() > now_ms || first_due >= end => (Vec::new(), None),
+            _ => {
+                let (expired, next) = self.expired(now_ms, spared, end);
+                (expired, Some(next))
+            }
         }
     }
 
-    pub(super) fn remove_some_expired(&mut self) {
-        let until_ms = self.databases.now_ms.min(if let Some(Spared::After(ms)) = self.group.spared {
-            ms
-        } else {
-            u64::MAX
-        });
-        if self.databases.first_due.deadline_ms() > until_ms {
-            return;
+    /// Reads what [`remove_due`](Self::remove_due) will read at that time.
+    pub(super) fn look_at_due(&self, now_ms: u64, spared: Option<&Spared>, range: Option<&Range<Position>>) {
+        self.due(now_ms.max(self.databases.now_ms), spared, range);
+    }
+
+    /// Removes some expired keys, and the stages that have lapsed.
+    pub(super) fn remove_due(&mut self, range: Option<&Range<Position>>) {
+        let now_ms = self.databases.now_ms;
+        let until_ms = if let Some(Spared::After(ms)) = self.group.spared { ms.min(now_ms) } else { now_ms };
+        let (expired, next) = self.due(until_ms, self.group.spared.as_ref(), range);
+        if let Some(next) = next {
+            self.databases.first_due = next;
+            self.group.has_only_spared =
+                range.is_none() && expired.is_empty() && next.deadline_ms() <= until_ms;
         }
-        let (expired, next) = self.expired(until_ms, self.group.spared.as_ref());
-        self.databases.first_due = next;
-        self.group.has_only_spared = expired.is_empty() && next.deadline_ms() <= until_ms;
+        self.follow_cold_expiry(range);
+        self.remove_keys(expired);
+        self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
+    }
+
+    fn remove_keys(&mut self, expired: Vec<Expired>) {
         let mut removed = std::collections::BTreeSet::new();
         for Expired { deadline, position, db, keys } in expired {
             // The deadline of an older value may name the same keys again.
@@ -201,7 +262,7 @@ impl Kv {
                 }
                 self.has_expired(db, &key);
             }
-            if !self.is_arriving(position) {
+            if let Some(deadline) = deadline.filter(|_| !self.is_arriving(position)) {
                 self.store.delete(&map_key(deadline, &position.to_saved()));
             }
         }

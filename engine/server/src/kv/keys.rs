@@ -38,6 +38,17 @@ pub(super) struct Brief<'a> {
     missing_bytes: usize,
 }
 
+impl<'a> Brief<'a> {
+    fn of(stored: snapshot::Brief<'a>) -> Option<Brief<'a>> {
+        Some(Brief { front: saved_value(stored.front)?, missing_bytes: stored.bytes - stored.front.len() })
+    }
+
+    /// Whether its key has expired by a time.
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        self.front.expires.is_some_and(|at| at.get() <= now_ms)
+    }
+}
+
 impl Keyspace for Kv {
     fn now_ms(&self) -> u64 {
         self.databases.now_ms
@@ -54,9 +65,7 @@ impl Keyspace for Kv {
     }
 
     fn remove_expired(&mut self) {
-        self.remove_some_expired();
-        let now_ms = self.now_ms();
-        self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
+        self.remove_due(None);
     }
 
     fn note_expired_fields(&mut self, count: usize) {
@@ -529,11 +538,21 @@ impl Kv {
         found.map_while(Result::ok).filter_map(|(key, value)| {
             pulse::work(STEP_UNITS);
             let (position, key) = Position::from_saved(key)?;
-            Some((
-                position,
-                key,
-                Brief { front: saved_value(value.front)?, missing_bytes: value.bytes - value.front.len() },
-            ))
+            Some((position, key, Brief::of(value)?))
+        })
+    }
+
+    /// The same for a range, and with `None` for each deleted key, so that the work of a step is bounded.
+    pub(super) fn briefs_and_tombstones<'a>(
+        &'a self,
+        Range { start, end }: Range<Position>,
+    ) -> impl Iterator<Item = (Position, &'a [u8], Option<Brief<'a>>)> + use<'a> {
+        let found = self
+            .store
+            .briefs_and_tombstones((Bound::Included(&start.to_saved()), Bound::Excluded(&end.to_saved())));
+        found.map_while(Result::ok).filter_map(|(key, value)| {
+            let (position, key) = Position::from_saved(key)?;
+            Some((position, key, value.and_then(Brief::of)))
         })
     }
 

@@ -286,12 +286,13 @@ impl Kv {
             (StepAction::Bounded { command, spared }, _) => {
                 let Ok(command) = Command::decode(command) else { return };
                 self.look_at(&command, level);
-                if let (
-                    Command::Time { ms } | Command::Prune { ms, .. } | Command::Evict { ms, .. },
-                    Spared::Keys(_),
-                ) = (command, spared)
-                {
-                    self.look_at_due(ms, Some(spared));
+                match (command, spared) {
+                    (_, Spared::After(_)) => {}
+                    (Command::Expire { ms, range }, _) => self.look_at_due(ms, Some(spared), Some(&range)),
+                    (Command::Time { ms } | Command::Prune { ms, .. } | Command::Evict { ms, .. }, _) => {
+                        self.look_at_due(ms, Some(spared), None)
+                    }
+                    _ => {}
                 }
             }
             (StepAction::Move { bytes, .. }, _) => {

@@ -1,5 +1,6 @@
 //! [`Kv`]: the state of one group, and how a decoded command runs on it.
 
+use super::cold_expiry::ColdExpiry;
 use super::counting::Counting;
 use super::counts::Counts;
 use super::databases::Databases;
@@ -77,6 +78,7 @@ pub(super) struct OfGroup {
     pub(super) spared: Option<redis::cross_group::Spared>,
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
+    pub(super) cold_expiry: Cell<ColdExpiry>,
     pub(super) round: RefCell<Round>,
     /// Its node could apply bundles on several shards.
     pub(super) expects_rounds: bool,
@@ -190,6 +192,12 @@ impl Kv {
                 let is_known = redis::execute(self, command, out);
                 self.raise_first_field();
                 is_known
+            }
+            Command::Expire { ms, range } => {
+                redis::Keyspace::advance(self, *ms);
+                self.remove_due(Some(range));
+                reply::ok(out);
+                true
             }
             Command::Shift { ms, ahead_ms } => {
                 redis::Keyspace::advance(self, *ms);

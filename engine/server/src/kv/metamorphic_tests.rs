@@ -93,6 +93,14 @@ fn timed_command() -> impl Strategy<Value = Vec<u8>> {
                 let keys = [key, other].map(|key| [&[db], key].concat());
                 return Command::Prune { ms: time, keys: List::slice(&[&keys[0], &keys[1]]) }.to_vec();
             }
+            54 => {
+                let range = Position::of(key).within(db.into())..Position::of(other).within(db.into());
+                return Command::Expire { ms: time, range }.to_vec();
+            }
+            55 => {
+                let range = Position::DEADLINES..Position::deadline(time / 2, Position::of(key));
+                return Command::Expire { ms: time, range }.to_vec();
+            }
             _ => return Command::Time { ms: time }.to_vec(),
         };
         let row = redis::table::find(words[0]).unwrap();

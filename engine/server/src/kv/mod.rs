@@ -6,6 +6,7 @@
 mod app;
 mod brief;
 mod bundles;
+mod cold_expiry;
 mod counting;
 mod counts;
 mod databases;

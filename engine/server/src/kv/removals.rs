@@ -43,7 +43,7 @@ fn clears(command: &Command<'_>) -> bool {
 /// Whether a command advances the group's time, or ends a staged request or a wait. Without the time, reads would see expired keys.
 fn is_upkeep(command: &Command<'_>) -> bool {
     match command.with_limits().0 {
-        Command::Time { .. } | Command::Shift { .. } | Command::Stage(_) => true,
+        Command::Time { .. } | Command::Expire { .. } | Command::Shift { .. } | Command::Stage(_) => true,
         Command::Wait(wait) => !matches!(wait.step, WaiterAction::Attempt(..)),
         _ => false,
     }
@@ -56,6 +56,7 @@ pub(crate) fn only_removes(command: &Command<'_>) -> bool {
         | Command::GetDel { .. }
         | Command::Flush
         | Command::Time { .. }
+        | Command::Expire { .. }
         | Command::Shift { .. }
         | Command::Prune { .. }
         | Command::Evict { .. } => true,

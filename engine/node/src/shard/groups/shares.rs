@@ -61,6 +61,13 @@ impl Groups {
         }
     }
 
+    /// Has a replica go on whose blocks are loaded, also with its next time entry.
+    pub(in crate::shard) fn resume_after_load(&mut self, number: usize) {
+        self.replicas[number].blocks_are_loaded();
+        self.mark_dirty(number);
+        self.overdue.extend(std::mem::take(self.replicas[number].time_awaits_blocks()).then_some(number));
+    }
+
     pub(in crate::shard) fn hear_shares(&mut self, now: Time, shares: Vec<Share>) {
         for share in shares {
             if self.shares.get(&GroupId(share.group)).is_none_or(|(known, _)| known.term <= share.term) {

@@ -134,6 +134,7 @@ impl Blocks {
             Err(error) => {
                 tracing::warn!(%error, "cannot bring a part of a snapshot to memory");
                 self.scrub_from = turn.now + RETRY_AFTER;
+                cache.lookups().count_load();
             }
         }
         loaded.waiting

@@ -305,8 +305,7 @@ impl<D: Disk> Store<D> {
 
     fn resume(&mut self, groups: &mut Groups, replicas: Vec<usize>) {
         for replica in replicas {
-            groups[replica].blocks_are_loaded();
-            groups.mark_dirty(replica);
+            groups.resume_after_load(replica);
             self.checkpoints.resume_maintenance(groups, replica);
         }
     }

@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 use writer::{Length, Rest, Write};
 
 use crate::base::args::is;
+use crate::base::hash::Position;
 use crate::base::limits::DATABASES;
 use crate::entry::command::{Batch, Call, Command, Condition};
 use crate::entry::stage::{Splice, Stage, StageAction};
@@ -55,6 +56,7 @@ pub(crate) mod op {
     /// A [step](crate::cross_group::Step), which is no command.
     pub const STEP: u8 = 19;
     // The engine's bundles begin with 20 and 81, and their pieces that remove expired keys with 21.
+    pub const EXPIRE: u8 = 22;
     /// The first one that no log has: a leader decides these, and logs what they write.
     pub const RUN: u8 = 32;
     pub const EXEC: u8 = 33;
@@ -362,6 +364,10 @@ impl<'a> Command<'a> {
     fn write(&self, out: &mut impl Write) {
         match self {
             Self::Time { ms } => out.op_number(op::TIME, *ms),
+            Self::Expire { ms, range } => {
+                out.op_number(op::EXPIRE, *ms);
+                [range.start, range.end].iter().for_each(|end| out.put(&end.cursor().to_le_bytes()));
+            }
             Self::Shift { ms, ahead_ms } => {
                 out.op_number(op::SHIFT, *ms);
                 out.put(&ahead_ms.to_le_bytes());
@@ -450,6 +456,10 @@ impl<'a> Command<'a> {
         let op = reader.byte()?;
         let command = match op {
             op::TIME => Self::Time { ms: u64::from_le_bytes(reader.array()?) },
+            op::EXPIRE => {
+                let (ms, start, end) = (reader.number()?, reader.number()?, reader.number()?);
+                Self::Expire { ms, range: Position::from_cursor(start)..Position::from_cursor(end) }
+            }
             op::SHIFT => Self::Shift { ms: reader.number()?, ahead_ms: reader.number()? },
             op::BATCH => {
                 let time_ms = u64::from_le_bytes(reader.array()?);

@@ -34,6 +34,7 @@ fn commands<'a>(a: &'a [u8], b: &'a [u8], list: &'a [&'a [u8]], n: u64, flag: bo
         Command::SlotLen { slot },
         Command::SlotKeys { slot, count: small },
         Command::Time { ms: n },
+        Command::Expire { ms: n, range: Position::from_cursor(n / 2)..Position::from_cursor(!n) },
         Command::Shift { ms: n, ahead_ms: n / 2 },
         Command::Call(Call { time_ms: n, writes: true, db: 15, number: slot, args: List::slice(list) }),
         Command::Call(Call { time_ms: n, writes: false, db: 0, number: 4, args: List::slice(list) }),
@@ -90,7 +91,7 @@ proptest! {
                 Command::MSet { .. } => vec![&a, b"c"],
                 Command::Del { keys } | Command::MGet { keys } | Command::Exists { keys } => keys.iter().collect(),
                 Command::Watch { keys, .. } | Command::WatchMore { keys, .. } => keys.iter().collect(),
-                Command::Unwatch { .. } | Command::Shift { .. } | Command::Stage(_) => vec![],
+                Command::Unwatch { .. } | Command::Expire { .. } | Command::Shift { .. } | Command::Stage(_) => vec![],
                 Command::Call(call) if call.number == 4 => vec![&a],
                 Command::Call(_) | Command::Time { .. } | Command::Answer { .. } => continue,
                 Command::Flush | Command::Scan { .. } | Command::Keys { .. } | Command::RandomKey { .. } => vec![],
@@ -147,6 +148,8 @@ fn the_form_of_commands_is_pinned() {
     );
     assert_eq!(Command::Flush.to_vec(), b"\x09");
     assert_eq!(Command::Time { ms: 258 }.to_vec(), b"\x0a\x02\x01\0\0\0\0\0\0");
+    let expire = Command::Expire { ms: 258, range: Position::from_cursor(3)..Position::from_cursor(4) };
+    assert_eq!(expire.to_vec(), b"\x16\x02\x01\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0");
     let shift = Command::Shift { ms: 258, ahead_ms: 3 };
     assert_eq!(shift.to_vec(), b"\x10\x02\x01\0\0\0\0\0\0\x03\0\0\0\0\0\0\0");
     let add = Command::Stage(Stage { time_ms: 1, id: 2, action: StageAction::Add(3, b"p") });

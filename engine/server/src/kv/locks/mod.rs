@@ -83,7 +83,10 @@ impl Locks for Kv {
             return Passage::Answered(BundleAnswer::Returned(Serial::Locks).to_vec());
         }
         let Some(command) = Command::unwrapped(request) else { return Passage::Free };
-        if matches!(command, Command::Time { .. } | Command::Evict { .. } | Command::Prune { .. }) {
+        if matches!(
+            command,
+            Command::Time { .. } | Command::Expire { .. } | Command::Evict { .. } | Command::Prune { .. }
+        ) {
             return Passage::Replaced(self.bounded(request.to_vec()));
         }
         let passes = |claim: &Claim| claim.is_shared && runtime::mutant!("locks.read_passes");
@@ -251,7 +254,7 @@ impl Kv {
     }
 
     /// The locked keys, once a lock has lasted. `None`: removals wait for the locks instead.
-    fn spared_keys(&self) -> Option<Claim> {
+    pub(super) fn spared_keys(&self) -> Option<Claim> {
         let locking = self.group.locking.borrow();
         let writers = locking.table.holders.values().filter(|holder| !holder.claim.is_shared);
         let can_name = writers.clone().any(|holder| holder.reviews >= SPARED_AFTER_REVIEWS)
@@ -287,7 +290,7 @@ impl Kv {
         let free: Vec<&[u8]>;
         let Ok(mut command) = Command::decode(&entry) else { return entry };
         match &mut command {
-            Command::Time { .. } => {}
+            Command::Time { .. } | Command::Expire { .. } => {}
             Command::Evict { keys, .. } | Command::Prune { keys, .. } => {
                 free = keys.iter().filter(is_free).collect();
                 *keys = List::slice(&free);

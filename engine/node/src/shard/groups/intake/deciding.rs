@@ -89,10 +89,9 @@ impl<D: Disk> Intake<'_, D> {
         );
         let Some(count) = count else { return self.no_room(number).into() };
         // A group that only runs scripts is never idle, and must free keys all the same.
-        let replica = &self.groups.replicas[number];
-        let has_written = replica.raft().last() > last;
-        if has_written && let Some(time) = replica.time_command(unix_ms, iter::once(None)) {
-            self.lead_plain(number, &[(&replica.time_head(self.turn.now), &time)]);
+        let has_written = self.groups[number].raft().last() > last;
+        if has_written && let Some(time) = self.choose_time(number, unix_ms, iter::once(None)) {
+            self.lead_plain(number, &[(&self.groups[number].time_head(self.turn.now), &time)]);
         }
         count
     }

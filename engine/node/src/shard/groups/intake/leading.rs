@@ -143,7 +143,7 @@ impl<D: Disk> Intake<'_, D> {
     /// Appends writes and queues reads, behind the time entry that is due before them. On a full disk
     /// `removal_bytes` is the size of the writes. False: all must wait.
     fn append(&mut self, number: usize, led: &[Offer<'_>], mut removal_bytes: Option<usize>) -> bool {
-        let (replica, log, now) = (&mut self.groups[number], &mut *self.log, self.turn.now);
+        let (replica, log, now) = (&self.groups[number], &*self.log, self.turn.now);
         let has_writes = || led.iter().any(|(head, _)| head.kind == Kind::Write);
         let has_room = match removal_bytes {
             Some(_) => log.has_room() || !has_writes(),
@@ -166,7 +166,8 @@ impl<D: Disk> Intake<'_, D> {
             return self.no_room(number);
         }
         let commands = led.iter().map(|(_, body)| Some(encoded(*body)));
-        let time = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, commands));
+        let time = unix_ms.and_then(|unix_ms| self.choose_time(number, unix_ms, commands));
+        let (replica, log) = (&mut self.groups[number], &mut *self.log);
         let time = time.filter(|time| {
             removal_bytes.as_mut().is_none_or(|bytes| replica.takes_removal(log, time, bytes))
         });

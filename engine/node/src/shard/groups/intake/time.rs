@@ -8,6 +8,7 @@ use runtime::Disk;
 use super::Intake;
 use crate::app::Matter;
 use crate::metrics::Measure;
+use crate::shard::groups::Output;
 use crate::shard::groups::replica::leading::{Led, Writes};
 use crate::shard::groups::replica::time::Review;
 
@@ -62,7 +63,9 @@ impl<D: Disk> Intake<'_, D> {
     /// Proposes the next time entry where the last one left keys due.
     pub(crate) fn propose_overdue_times(&mut self) {
         for number in std::mem::take(&mut self.groups.overdue) {
-            self.propose_time(number);
+            if !*self.groups[number].time_awaits_blocks() {
+                self.propose_time(number);
+            }
         }
     }
 
@@ -75,11 +78,28 @@ impl<D: Disk> Intake<'_, D> {
         let replica = &self.groups.replicas[number];
         let is_idle = replica.raft().is_leader() && !self.groups.hosted[replica.group()].router.has_held();
         let unix_ms = replica.unix_ms(self.peers, self.turn.now).filter(|_| is_idle && is_known);
-        if let Some(command) = unix_ms.and_then(|unix_ms| replica.time_command(unix_ms, iter::once(None))) {
-            self.offer_one((&replica.time_head(self.turn.now), &command));
+        let Some(unix_ms) = unix_ms else { return };
+        if let Some(command) = self.choose_time(number, unix_ms, iter::once(None)) {
+            self.offer_one((&self.groups[number].time_head(self.turn.now), &command));
         }
-        if unix_ms.is_some() {
-            self.groups.load_sample(self.turn, number);
+        self.groups.load_sample(self.turn, number);
+    }
+
+    /// The time entry that is due before these requests, if one is. The blocks that its choice has missed are loaded for the next.
+    #[inline]
+    pub(super) fn choose_time(
+        &mut self,
+        number: usize,
+        unix_ms: u64,
+        requests: impl Iterator<Item = Option<Vec<u8>>>,
+    ) -> Option<Vec<u8>> {
+        let replica = &mut self.groups.replicas[number];
+        let (command, has_missed) =
+            self.turn.answers.lookups().noting(|| replica.time_command(unix_ms, requests));
+        if has_missed && !runtime::mutant!("expiry.blocks_are_not_loaded") {
+            *replica.time_awaits_blocks() = true;
+            self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
+        command
     }
 }

@@ -91,6 +91,11 @@ impl Replica {
         self.unix_ms(peers, now).is_some_and(|unix_ms| status.due_ms <= unix_ms)
     }
 
+    /// Whether its next time entry waits for a load of blocks.
+    pub(crate) fn time_awaits_blocks(&mut self) -> &mut bool {
+        &mut self.time.awaits_blocks
+    }
+
     /// Whether it leads, and needs a time entry at once to evict keys.
     pub(crate) fn must_evict(&mut self) -> bool {
         let Status { due_ms, is_urgent, .. } = self.machine.status();

@@ -15,6 +15,8 @@ pub(super) struct Timekeeping {
     /// The earliest time at which its state changes by itself, in milliseconds since 1970.
     pub(super) due_ms: u64,
     pub(super) entry: TimeEntry,
+    /// The choice of its next time entry has missed blocks, which are being loaded.
+    pub(super) awaits_blocks: bool,
 }
 
 impl Timekeeping {

@@ -1,0 +1,230 @@
+//! Expiry while some blocks of a group are not resident. A [`Command::Time`] would then hold up the group for a block of each run for
+//! each of its keys. So the leader has the blocks loaded first, and names a range whose blocks it has in a [`Command::Expire`].
+//!
+//! It follows the deadlines, which name keys all over the files. Once that has cost as much as a scan of all keys, it scans: it
+//! takes the keys in their own order. The deadlines then find little left. So a backlog costs at most about two scans.
+
+use std::ops::Range;
+
+use node::base::level::RANGED_EXPIRY;
+use redis::Command;
+
+use super::expiry::{REMOVED_MAX, ROUNDS_MAX};
+use super::hash::Position;
+use super::machine::Kv;
+
+/// The most steps of a walk for one entry, which take about a millisecond.
+const STEPS_MAX: usize = 2048;
+/// The search for the key of a deadline costs about this many steps, and the load of a block this many.
+const SEARCH_STEPS: usize = 16;
+const LOAD_STEPS: usize = 128;
+
+/// How far a group has come with its expired keys. It guides the choice of entries, and no effect of one depends on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ColdExpiry {
+    /// The steps that the deadlines have cost since none was due, or since the last scan.
+    spent_steps: usize,
+    /// Where the scan goes on, if one is under way.
+    scan: Option<Position>,
+    /// The loads of blocks in a row after which a choice came no further, and the shard's count of loads at the last choice.
+    rounds: u32,
+    loads: u64,
+}
+
+impl Kv {
+    /// Whether its leader is to name ranges. Beside a lasting lock it names none, since they could not pass that key's deadline.
+    pub(super) fn has_cold_expiry(&self) -> bool {
+        self.store.may_miss()
+            && self.tuning.level >= RANGED_EXPIRY.needs
+            && !self.store.is_resident()
+            && self.spared_keys().is_none()
+            && !runtime::mutant!("expiry.holds_up_group")
+    }
+
+    /// The entry that advances the time for a request.
+    pub(super) fn time_entry(&self, ms: u64) -> Vec<u8> {
+        let range = Position::DEADLINES..Position::DEADLINES;
+        if self.has_cold_expiry() { Command::Expire { ms, range } } else { Command::Time { ms } }.to_vec()
+    }
+
+    /// A decided entry, in that form if it only advances the time.
+    #[inline]
+    pub(super) fn without_cold_removals(&self, entry: Vec<u8>) -> Vec<u8> {
+        if self.store.may_miss()
+            && let Ok(Command::Time { ms }) = Command::decode(&entry)
+        {
+            return self.time_entry(ms);
+        }
+        entry
+    }
+
+    /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
+    pub(super) fn choose_cold_expiry(&self, ms: u64) -> Option<Vec<u8>> {
+        let now_ms = ms.max(self.databases.now_ms);
+        if self.databases.first_due.deadline_ms() > now_ms {
+            return None;
+        }
+        let mut state = self.group.cold_expiry.get();
+        let scan_steps = usize::try_from(self.store.file_items()).unwrap_or(usize::MAX).max(self.len());
+        if state.spent_steps > scan_steps.max(STEPS_MAX) && !runtime::mutant!("expiry.never_scans") {
+            (state.spent_steps, state.scan) = (0, Some(Position::slot_start(0)));
+        }
+        let range = match state.scan.and_then(|from| self.keys_from(from)) {
+            Some(keys) => keys.start..self.end_of_scanned(keys, now_ms),
+            None => {
+                let (end, steps) = self.end_of_deadlines(now_ms);
+                (state.spent_steps, state.scan) = (state.spent_steps + steps, None);
+                self.databases.first_due..end
+            }
+        };
+        let has_loaded = std::mem::replace(&mut state.loads, self.store.loads()) != state.loads;
+        state.rounds = if range.is_empty() { state.rounds + u32::from(has_loaded) } else { 0 };
+        // The cache may be too small to keep the blocks of one key.
+        let is_starved = state.rounds > ROUNDS_MAX;
+        self.group.cold_expiry.set(if is_starved { ColdExpiry::default() } else { state });
+        match range {
+            _ if is_starved => Some(Command::Time { ms }.to_vec()),
+            range => (!range.is_empty()).then(|| Command::Expire { ms, range }.to_vec()),
+        }
+    }
+
+    /// Notes that an entry has removed the expired keys of its range, if it has one. So a new leader goes on with a scan.
+    pub(super) fn follow_cold_expiry(&self, range: Option<&Range<Position>>) {
+        self.group.cold_expiry.update(|state| match range {
+            _ if self.databases.first_due.deadline_ms() > self.databases.now_ms => ColdExpiry::default(),
+            Some(keys) if keys.start < Position::DEADLINES => {
+                runtime::mark!("expiry.scans");
+                ColdExpiry { scan: Some(keys.end), ..state }
+            }
+            _ => state,
+        });
+    }
+
+    /// The positions of the first database that has any from `from` on.
+    fn keys_from(&self, from: Position) -> Option<Range<Position>> {
+        let slots = self.visible_slots();
+        let of_space = |space| {
+            let [start, end] = [slots.start, slots.end].map(|slot| Position::slot_start(slot).within(space));
+            start.max(from)..end
+        };
+        let used = self.counts.by_database().map(|of| self.databases.space(of.database));
+        used.map(of_space).filter(|keys| !keys.is_empty()).min_by_key(|keys| keys.start)
+    }
+
+    /// How far one entry can scan some keys with the resident blocks. The next blocks are requested.
+    fn end_of_scanned(&self, keys: Range<Position>, now_ms: u64) -> Position {
+        let (mut end, mut due) = (keys.start, 0);
+        let has_passed_all = self.store.resident_only(|| {
+            for (step, (position, key, brief)) in self.briefs_and_tombstones(keys.clone()).enumerate() {
+                end = if self.store.misses() == 0 { position } else { end };
+                if position > keys.start && (step >= STEPS_MAX || due >= REMOVED_MAX) {
+                    return false;
+                }
+                if let Some(brief) = brief.filter(|brief| brief.is_due(now_ms)) {
+                    self.weighed(position, key, brief);
+                    due += 1;
+                }
+                if self.has_missed_enough() {
+                    return false;
+                }
+            }
+            true
+        });
+        if has_passed_all == Ok(true) { keys.end } else { end }
+    }
+
+    /// The same for the deadlines, and the steps that this has cost.
+    fn end_of_deadlines(&self, now_ms: u64) -> (Position, usize) {
+        let first = self.databases.first_due;
+        let (mut end, mut searches) = (first, 0);
+        let has_passed_all = self.store.resident_only_at_places(|| {
+            for (step, (deadline, of, brief)) in self.briefs_and_tombstones(first..Position::END).enumerate()
+            {
+                end = if self.store.misses() == 0 { deadline } else { end };
+                let is_enough = deadline > first && step + searches * SEARCH_STEPS >= STEPS_MAX;
+                if is_enough || deadline.deadline_ms() > now_ms || self.has_missed_enough() {
+                    return false;
+                }
+                let position = brief.and(Position::from_saved(of)).map(|(position, _)| position);
+                if let Some(position) =
+                    position.filter(|position| self.database_to_expire(*position).is_some())
+                {
+                    self.expired_at(position, now_ms);
+                    searches += 1;
+                }
+            }
+            true
+        });
+        // A scan would not spare the blocks of the deadlines themselves.
+        let loads = if searches > 0 { usize::try_from(self.store.misses()).unwrap_or(0) } else { 0 };
+        (
+            if has_passed_all == Ok(true) { Position::END } else { end },
+            searches * SEARCH_STEPS + loads * LOAD_STEPS,
+        )
+    }
+
+    /// Whether the blocks of further keys would evict those that the look under way has requested.
+    fn has_missed_enough(&self) -> bool {
+        self.store.misses() >= self.store.keys_ahead_max() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::app::App;
+    use redis::cross_group::{Claim, Spared, Step, StepAction, lock_number};
+
+    use super::*;
+    use crate::kv::tests::fixture::FakeCluster;
+
+    /// Keys `0` to `99` that expire in this order, and `lasting`, in each of two databases.
+    fn expiring() -> (FakeCluster, u64) {
+        let mut cluster = FakeCluster::new(1, redis::Redirect::Proxy);
+        for db in [1, 0] {
+            cluster.line(&format!("SELECT {db}"));
+            cluster.line("SET lasting v EX 9999");
+            (0..100).for_each(|key| drop(cluster.line(&format!("SET {key} v PX {}", 1000 + key))));
+        }
+        let first_ms = cluster.groups[0].databases.first_due.deadline_ms();
+        (cluster, first_ms)
+    }
+
+    fn lens(kv: &Kv) -> [usize; 2] {
+        [0, 1].map(|db| kv.counts.len_of(db))
+    }
+
+    #[test]
+    fn a_range_of_deadlines_ends_at_its_end_or_at_the_first_that_is_not_due() {
+        let (mut cluster, first_ms) = expiring();
+        let kv = &mut cluster.groups[0];
+        for (after_ms, end_ms, left) in
+            [(500, 0, 101), (500, 10, 91), (500, 5, 91), (19, 999, 81), (500, 999, 1)]
+        {
+            kv.databases.now_ms = first_ms + after_ms;
+            let end = Position::deadline(first_ms + end_ms, Position::slot_start(0));
+            kv.execute(&Command::Expire { ms: 0, range: Position::DEADLINES..end }, &mut Vec::new());
+            assert_eq!(lens(kv), [left; 2], "{after_ms} {end_ms}");
+        }
+        assert!(kv.databases.first_due.deadline_ms() >= first_ms + 999);
+    }
+
+    #[test]
+    fn a_range_of_keys_stays_in_its_database_and_spares_locked_keys() {
+        let (mut cluster, first_ms) = expiring();
+        let kv = &mut cluster.groups[0];
+        let locked = Claim { numbers: [lock_number(0, b"7")].into_iter().collect(), ..Claim::default() };
+        let all = Position::slot_start(0)..Position::END;
+        let command = Command::Expire { ms: first_ms + 500, range: all }.to_vec();
+        for (spared, left) in [(Spared::After(first_ms + 4), 96), (Spared::Keys(locked), 2)] {
+            let step = Step::new(Default::default(), StepAction::Bounded { spared, command: &command });
+            assert!(kv.run_step(&step, &mut Vec::new()));
+            assert_eq!(lens(kv), [left, 101]);
+        }
+        assert_eq!(kv.status(None).dataset.expiring, 103);
+        assert_eq!(kv.all_from(Position::DEADLINES).count(), 103, "their deadlines go with them");
+        for start in [1 << 46, 1 << 61, 1 << 63, u64::MAX].map(Position::from_cursor) {
+            kv.execute(&Command::Expire { ms: 0, range: start..Position::DEADLINES }, &mut Vec::new());
+            assert_eq!(lens(kv), [2, 101], "{start:?} is no key's position");
+        }
+    }
+}
