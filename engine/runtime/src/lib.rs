@@ -64,7 +64,7 @@ pub use shard::worker::BLOCKING_THREADS;
 pub use shard::{Context, REST, ShardPanicked, ShardSpec, ShardThread, spawn_shard};
 pub use sys::{
     BLOCK_BYTES, Buffer, BufferMut, ListenerId, MappedBytes, MapsLarge, Part, ReceivedBuffer, SocketId,
-    end_on_sigbus, prefetch,
+    end_on_sigbus, prefetch, with_wide_vectors,
 };
 pub use wake::doorbell::Doorbell;
 pub use wake::mailbox::{Mailbox, MailboxSender, mailbox};

@@ -24,9 +24,11 @@ struct Window {
 impl Window {
     /// Gives each byte of the result a new value, from the bytes of the three fields.
     fn update(&mut self, new: impl Fn(u8, &mut u8, u8) -> u8) {
-        for ((result, first), next) in self.result.iter_mut().zip(&mut self.first).zip(&self.next) {
-            *result = new(*result, first, *next);
-        }
+        let bytes = self.result.iter_mut().zip(&mut self.first).zip(&self.next);
+        runtime::with_wide_vectors(
+            #[inline(always)]
+            || bytes.for_each(|((result, first), next)| *result = new(*result, first, *next)),
+        );
     }
 }
 

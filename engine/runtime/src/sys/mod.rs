@@ -1,5 +1,5 @@
 //! The only unsafe code of the crate: memory that the kernel works on while an operation is in flight, a signal handler,
-//! the handle of a running fiber, an allocator, a prefetch, and system calls that `rustix` lacks.
+//! the handle of a running fiber, an allocator, a prefetch, wide vectors, and system calls that `rustix` lacks.
 //!
 //! [`Uring`] is a safe ring: whoever starts an [`Operation`] gives away all memory and file descriptors it uses, and
 //! gets them back with its completion, never before. `buffer` and `ids` are safe code: they stand here because
@@ -20,6 +20,7 @@ mod receive_pool;
 mod sigbus;
 mod tcp_info;
 mod uring;
+mod vectors;
 
 pub use allocator::MapsLarge;
 pub use blocks::BLOCK_BYTES;
@@ -35,3 +36,4 @@ pub use receive_pool::ReceivedBuffer;
 pub use sigbus::end_on_sigbus;
 pub(crate) use tcp_info::bytes_acknowledged;
 pub(crate) use uring::{Completion, Uring, probe_ring};
+pub use vectors::with_wide_vectors;

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::ops::Range;
 
+use runtime::with_wide_vectors;
+
 const INDEX_BITS: u32 = 14;
 pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 /// The highest value of a register: one more than the bits of a hash beside the index.
@@ -134,13 +136,10 @@ impl<'a> Sketch<'a> {
     /// Raises each of `registers` to its value here.
     pub(super) fn merge_into(self, registers: &mut [u8]) -> Result<(), &'static str> {
         if self.is_dense() {
-            let mut own = [0; REGISTERS];
-            own.as_chunks_mut()
-                .0
-                .iter_mut()
-                .zip(self.dense_registers())
-                .for_each(|(place, eight)| *place = eight);
-            registers.iter_mut().zip(&own).for_each(|(register, rank)| *register = (*rank).max(*register));
+            with_wide_vectors(
+                #[inline(always)]
+                || self.merge_dense_into(registers),
+            );
             return Ok(());
         }
         let mut at = 0;
@@ -151,6 +150,16 @@ impl<'a> Sketch<'a> {
             at += len;
         }
         Ok(())
+    }
+
+    #[inline(always)] // into the caller that has wide vectors
+    fn merge_dense_into(self, registers: &mut [u8]) {
+        let mut own = [[0; 8]; REGISTERS / 8];
+        own.iter_mut().zip(self.dense_registers()).for_each(|(place, eight)| *place = eight);
+        registers
+            .iter_mut()
+            .zip(own.as_flattened())
+            .for_each(|(register, rank)| *register = (*rank).max(*register));
     }
 
     /// The offset and the bytes that raise a register of a dense sketch. `None`: it is high enough.
@@ -205,8 +214,10 @@ impl<'a> Sketch<'a> {
         let is_sparse = may_be_sparse && write_sparse(used_of(registers), &mut out);
         if !is_sparse {
             out.resize(DENSE_BYTES, 0);
-            let places = out[HEADER_BYTES..].as_chunks_mut().0.iter_mut();
-            places.zip(registers.as_chunks::<4>().0).for_each(|(place, four)| *place = pack(four));
+            with_wide_vectors(
+                #[inline(always)]
+                || pack_all(registers, &mut out[HEADER_BYTES..]),
+            );
         }
         out[ENCODING_AT] = is_sparse.into();
         out
@@ -220,6 +231,15 @@ fn unpack(bytes: &[u8]) -> [u8; 4] {
 
 fn pack(four: &[u8]) -> [u8; 3] {
     [four[0] | four[1] << 6, four[1] >> 2 | four[2] << 4, four[2] >> 4 | four[3] << 2]
+}
+
+#[inline(always)] // into the caller that has wide vectors
+fn pack_all(registers: &[u8], out: &mut [u8]) {
+    out.as_chunks_mut()
+        .0
+        .iter_mut()
+        .zip(registers.as_chunks::<4>().0)
+        .for_each(|(place, four)| *place = pack(four));
 }
 
 /// The registers that are not zero. Most are, and are skipped 16 at a time.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 use std::ops::Range;
 
-use runtime::pulse;
+use runtime::{pulse, with_wide_vectors};
 
 use super::{Extent, KeyIn};
 use crate::base::errors::{Stop, WRONG_TYPE};
@@ -153,24 +153,19 @@ impl<'k> StoredString<'k> {
     }
 }
 
-/// The number of set bits. Carry-save adders reduce seven words to three first, since x86-64 has no instruction that counts in all models.
+/// The number of set bits.
 fn count_ones(bytes: &[u8]) -> usize {
-    const LANES: usize = 16;
-    let add = |a: u64, b: u64, c: u64| (a ^ b ^ c, a & b | (a ^ b) & c);
     let (words, rest) = bytes.as_chunks::<8>();
-    let (blocks, words) = words.as_chunks::<{ 7 * LANES }>();
-    let of_lane = |block: &[[u8; 8]; 7 * LANES], lane: usize| {
-        let word = |row: usize| u64::from_le_bytes(block[row * LANES + lane]);
-        let (left, right) = (add(word(0), word(1), word(2)), add(word(3), word(4), word(5)));
-        let (ones, carries) = add(left.0, right.0, word(6));
-        let (twos, fours) = add(left.1, right.1, carries);
-        ones.count_ones() as usize + 2 * twos.count_ones() as usize + 4 * fours.count_ones() as usize
-    };
     // A sum that checks for overflow is not vectorised.
-    (blocks.iter().map(|block| (0..LANES).map(|lane| of_lane(block, lane)).fold(0, usize::wrapping_add)))
-        .chain(words.iter().map(|word| u64::from_le_bytes(*word).count_ones() as usize))
-        .chain(rest.iter().map(|byte| byte.count_ones() as usize))
-        .fold(0, usize::wrapping_add)
+    let in_words = with_wide_vectors(
+        #[inline(always)]
+        || {
+            words
+                .iter()
+                .fold(0, |sum: usize, word| sum.wrapping_add(u64::from_le_bytes(*word).count_ones() as usize))
+        },
+    );
+    in_words + rest.iter().map(|byte| byte.count_ones() as usize).sum::<usize>()
 }
 
 /// The head of a string in parts. Its methods change parts at once, so a changed one must be saved.
@@ -241,10 +236,13 @@ impl LargeString {
     }
 
     fn read_at(self, parts: &(impl Parts + ?Sized), offset: usize, buffer: &mut [u8]) {
-        buffer.fill(0);
+        let mut filled = 0;
         for (at, run) in self.runs(parts, offset..offset + buffer.len()) {
+            buffer[filled.min(at - offset)..at - offset].fill(0);
             buffer[at - offset..][..run.len()].copy_from_slice(run);
+            filled = at - offset + run.len();
         }
+        buffer[filled..].fill(0);
     }
 
     fn may_have(self, index: usize) -> bool {
@@ -293,9 +291,15 @@ fn number_of(index: usize) -> u64 {
 fn encode_part(plain: &[u8; STRING_PART_BYTES], out: &mut Vec<u8>) {
     out.clear();
     let ((words, _), mut at) = (plain.as_chunks::<8>(), 0);
+    // A search that cannot end early is vectorised, and most parts have no word of zeros.
+    let has_zeros = with_wide_vectors(
+        #[inline(always)]
+        || words.iter().fold(false, |has, word| has | (u64::from_le_bytes(*word) == 0)),
+    );
     while let Some(zeros) = words[at..].iter().position(|word| *word != [0; 8]) {
         let start = at + zeros;
-        at = words[start..].iter().position(|word| *word == [0; 8]).map_or(words.len(), |len| start + len);
+        let len = has_zeros.then(|| words[start..].iter().position(|word| *word == [0; 8])).flatten();
+        at = len.map_or(words.len(), |len| start + len);
         put_number(out, 8 * start as u64);
         pack::put(out, words[start..at].as_flattened());
     }
