@@ -30,15 +30,35 @@ pub(crate) fn shortest(number: f64) -> Digits {
         return scientific;
     };
     let exponent = net::resp::parse_integer(&scientific[at + 1..]).expect("an exponent is an integer");
-    let digits: i64 = scientific[..at].iter().map(|byte| i64::from(byte.is_ascii_digit())).sum();
+    let digits = Digits::from_iter(scientific[..at].iter().copied().filter(u8::is_ascii_digit));
     // Redis writes up to 7 zeros behind the digits, up to 6 places, and any number of places near 1.
-    if (-6..=7).contains(&(exponent + 1 - digits)) || exponent.abs() < 4 {
-        return text(format_args!("{number}"));
+    if (-6..=7).contains(&(exponent + 1 - digits.len() as i64)) || exponent.abs() < 4 {
+        return without_exponent(number.is_sign_negative(), &digits, exponent + 1);
     }
     if exponent > 0 {
         scientific.insert(at + 1, b'+');
     }
     scientific
+}
+
+/// The text of a number whose point stands behind `whole` of its digits.
+fn without_exponent(is_negative: bool, digits: &[u8], whole: i64) -> Digits {
+    let mut text = Digits::from_slice(if is_negative { b"-" } else { b"" });
+    let places = usize::try_from(whole.unsigned_abs()).expect("at most 24");
+    match digits.split_at_checked(places) {
+        _ if whole <= 0 => {
+            text.extend_from_slice(&b"0.000000"[..2 + places]);
+            text.extend_from_slice(digits);
+        }
+        Some((before, behind @ [_, ..])) => {
+            [before, b".", behind].iter().for_each(|part| text.extend_from_slice(part))
+        }
+        _ => {
+            text.extend_from_slice(digits);
+            text.resize(text.len() + places - digits.len(), b'0');
+        }
+    }
+    text
 }
 
 /// A number such as `0x1.8p3`, which C's `strtod` reads.
@@ -71,6 +91,21 @@ mod tests {
         let read =
             ["0x10", "-0X1.8p1", "0x", "0x+1", "0x1p9999", "10"].map(|text| hexadecimal(text.as_bytes()));
         assert_eq!(read, [Some(16.0), Some(-3.0), None, None, None, None]);
+    }
+
+    #[test]
+    fn a_number_without_exponent_has_the_form_of_the_standard_library() {
+        let (mut rng, mut count) = (fastrand::Rng::with_seed(1), 0);
+        for _ in 0..50_000 {
+            let (mantissa, exponent) = (rng.i64(..) >> rng.u8(..64), rng.i8(-26..9));
+            let number: f64 = format!("{mantissa}e{exponent}").parse().unwrap();
+            let text = shortest(number);
+            if !text.contains(&b'e') && (number.fract() != 0.0 || number.abs() > WHOLE_MAX) {
+                assert_eq!(text.escape_ascii().to_string(), number.to_string());
+                count += 1;
+            }
+        }
+        assert!(count > 10_000, "{count}");
     }
 
     #[test]
