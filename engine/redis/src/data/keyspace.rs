@@ -454,9 +454,9 @@ pub trait Keyspace: Parts {
     /// How many keys of database 0 a slot has.
     fn slot_len(&self, slot: u16) -> usize;
 
-    /// The sum of that over some slots.
-    fn slots_len(&self, slots: Range<u16>) -> usize {
-        slots.map(|slot| self.slot_len(slot)).sum()
+    /// The slot of the key of database 0 that has `before` keys before it, by these counts.
+    fn slot_of_nth(&self, mut before: usize) -> Option<u16> {
+        self.slots().find(|slot| before.checked_sub(self.slot_len(*slot)).map(|rest| before = rest).is_none())
     }
 
     /// Notes under a number whether one of these keys changes, or one of the watch `previous`. No other replica knows of it.

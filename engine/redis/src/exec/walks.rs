@@ -103,33 +103,16 @@ pub(crate) fn random_key(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64, out
     }
 }
 
-/// A random pick passes this many slots at a time.
-const SLOTS_PER_STEP: u16 = 256;
-
 /// Picks a slot by how many keys it has, then the first key from a random hash on. So every key can come, though not all equally
 /// often. Of databases whose slots are not counted any slot may be picked.
 pub(crate) fn pick(keys: &(impl Keyspace + ?Sized), db: u8, seed: u64) -> Option<&[u8]> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let slots = keys.slots();
-    let mut slot = slots.start;
-    if db == 0 {
-        let mut nth = rng.usize(..keys.len(db).max(1));
-        while slots.end - slot > SLOTS_PER_STEP
-            && let Some(rest) = nth.checked_sub(keys.slots_len(slot..slot + SLOTS_PER_STEP))
-        {
-            (slot, nth) = (slot + SLOTS_PER_STEP, rest);
-        }
-        let left = slot..slots.end;
-        for candidate in left {
-            slot = candidate;
-            match nth.checked_sub(keys.slot_len(candidate)) {
-                None => break,
-                Some(rest) => nth = rest,
-            }
-        }
-    } else if !slots.is_empty() {
-        slot = rng.u16(slots);
-    }
+    let slot = match slots.clone().next_back() {
+        Some(last) if db == 0 => keys.slot_of_nth(rng.usize(..keys.len(db).max(1))).unwrap_or(last),
+        Some(_) => rng.u16(slots),
+        None => slots.start,
+    };
     let start = Position::slot_start(slot);
     let from = Position::from_cursor(start.cursor() | u64::from(rng.u32(..)));
     let in_slot = keys.walk(db, from).take_while(|(position, _)| position.slot() == slot);

@@ -33,7 +33,13 @@ struct OfDatabase {
 
 /// The number of keys in each slot, by partition. Nothing is allocated before there is a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SlotLens(Vec<Option<Box<[u32; SLOTS]>>>);
+struct SlotLens(Vec<Option<Box<OfPartition>>>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct OfPartition {
+    sum: usize,
+    lens: [u32; SLOTS],
+}
 
 impl SlotLens {
     /// From the numbers of some slots.
@@ -42,7 +48,7 @@ impl SlotLens {
         slots
             .zip(lens)
             .filter(|(slot, len)| *len > 0 && *slot < redis::SLOT_COUNT)
-            .for_each(|(slot, len)| *all.get_mut(slot) = len);
+            .for_each(|(slot, len)| all.add(slot, len));
         all
     }
 
@@ -50,16 +56,40 @@ impl SlotLens {
         self.0
             .get(usize::from(slot) / SLOTS)
             .and_then(Option::as_ref)
-            .map_or(0, |lens| lens[usize::from(slot) % SLOTS])
+            .map_or(0, |partition| partition.lens[usize::from(slot) % SLOTS])
     }
 
     #[inline]
-    fn get_mut(&mut self, slot: u16) -> &mut u32 {
+    fn partition_mut(&mut self, slot: u16) -> &mut OfPartition {
         if self.0.is_empty() {
             self.0.resize(PARTITIONS, None);
         }
-        &mut self.0[usize::from(slot) / SLOTS].get_or_insert_with(|| Box::new([0; SLOTS]))
-            [usize::from(slot) % SLOTS]
+        self.0[usize::from(slot) / SLOTS]
+            .get_or_insert_with(|| Box::new(OfPartition { sum: 0, lens: [0; SLOTS] }))
+    }
+
+    #[inline]
+    fn add(&mut self, slot: u16, keys: u32) {
+        let partition = self.partition_mut(slot);
+        partition.lens[usize::from(slot) % SLOTS] += keys;
+        partition.sum += keys as usize;
+    }
+
+    /// Takes a key off a slot. False: it has none.
+    #[inline]
+    fn take_one(&mut self, slot: u16) -> bool {
+        let OfPartition { sum, lens } = self.partition_mut(slot);
+        let len = &mut lens[usize::from(slot) % SLOTS];
+        len.checked_sub(1).map(|less| (*len, *sum) = (less, *sum - 1)).is_some()
+    }
+
+    /// The slot of the key that has `before` keys before it.
+    fn slot_of_nth(&self, mut before: usize) -> Option<u16> {
+        let mut passes = |len: usize| before.checked_sub(len).map(|rest| before = rest).is_some();
+        let number =
+            self.0.iter().position(|partition| partition.as_ref().is_some_and(|own| !passes(own.sum)))?;
+        let within = self.0[number].as_ref()?.lens.iter().position(|len| !passes(*len as usize))?;
+        u16::try_from(number * SLOTS + within).ok()
     }
 
     /// Moves some partitions to another one.
@@ -120,7 +150,8 @@ impl Counts {
     pub(super) fn by_database(&self) -> impl Iterator<Item = KeyCount> {
         let databases = (0..).zip(&self.databases).filter(|(_, database)| database.len > 0);
         databases.map(|(database, OfDatabase { len, expiring, .. })| {
-            let (keys, expiring) = (*len as u64, *expiring as u64);
+            // Both may be estimates.
+            let (keys, expiring) = (*len as u64, *expiring.min(len) as u64);
             KeyCount { database, keys, expiring }
         })
     }
@@ -135,14 +166,9 @@ impl Counts {
         self.databases[0].slot_lens.get(slot) as usize
     }
 
-    /// The same for some slots. Those of one whole partition are added up fastest.
-    pub(super) fn slots_len(&self, slots: Range<u16>) -> usize {
-        let start = usize::from(slots.start);
-        if !start.is_multiple_of(SLOTS) || slots.len() != SLOTS {
-            return slots.map(|slot| self.slot_len(slot)).sum();
-        }
-        let lens = self.databases[0].slot_lens.0.get(start / SLOTS).and_then(Option::as_ref);
-        lens.map_or(0, |lens| lens.iter().fold(0, |sum: u32, len| sum.wrapping_add(*len)) as usize)
+    /// The slot of the key of database 0 that has `before` keys before it.
+    pub(super) fn slot_of_nth(&self, before: usize) -> Option<u16> {
+        self.databases[0].slot_lens.slot_of_nth(before)
     }
 
     /// Counts a key that was created or deleted.
@@ -150,20 +176,16 @@ impl Counts {
         if existed == exists {
             return;
         }
-        let database = &mut self.databases[usize::from(db)];
+        let (database, slot) = (&mut self.databases[usize::from(db)], position.slot());
         // No plan sends the keys of another group's slots here.
-        let mut others = 1;
-        let slot_len = if self.slots.contains(&position.slot()) {
-            database.slot_lens.get_mut(position.slot())
-        } else {
-            &mut others
-        };
+        let is_own = self.slots.contains(&slot);
         if exists {
-            *slot_len += 1;
+            if is_own {
+                database.slot_lens.add(slot, 1);
+            }
             database.len += 1;
-        } else if let Some(less) = slot_len.checked_sub(1) {
+        } else if !is_own || database.slot_lens.take_one(slot) {
             // An estimate may be too low. The total never falls below the sum of the slots' counts.
-            *slot_len = less;
             database.len -= 1;
         }
     }
@@ -371,6 +393,24 @@ mod tests {
         counts.clear(Some(3));
         assert_eq!((counts.len(), counts.slot_len(12_182), counts.some_expire()), (1, 1, false));
         assert_eq!(counts.save()[1], 0, "as the first release has it");
+    }
+
+    #[test]
+    fn no_more_keys_expire_than_there_are() {
+        let mut counts = Counts::new(0..redis::SLOT_COUNT);
+        counts.count(0, Position::of(b"foo"), false, true);
+        (0..2).for_each(|_| counts.count_expiring(0, false, true));
+        assert!(counts.by_database().eq([KeyCount { database: 0, keys: 1, expiring: 1 }]));
+    }
+
+    #[test]
+    fn each_key_is_found_in_its_slot() {
+        let (mut counts, mut slots) = (Counts::new(100..9000), vec![100, 255, 256, 256, 700, 700, 701, 8999]);
+        slots.iter().for_each(|slot| counts.count(0, Position::slot_start(*slot), false, true));
+        counts.count(0, Position::slot_start(slots.remove(4)), true, false);
+        for counts in [Counts::restore(&counts.save()).unwrap(), counts] {
+            assert_eq!(Vec::from_iter((0..).map_while(|before| counts.slot_of_nth(before))), slots);
+        }
     }
 
     proptest! {

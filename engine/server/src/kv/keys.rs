@@ -348,8 +348,8 @@ impl Keyspace for Kv {
         self.counts.slots()
     }
 
-    fn slots_len(&self, slots: Range<u16>) -> usize {
-        self.counts.slots_len(slots)
+    fn slot_of_nth(&self, before: usize) -> Option<u16> {
+        self.counts.slot_of_nth(before)
     }
 
     fn slot_len(&self, slot: u16) -> usize {
