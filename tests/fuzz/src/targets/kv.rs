@@ -104,6 +104,8 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         Command::MSet { pairs: List::slice(&list) },
         Command::Del { keys: List::slice(&list) },
         Command::Flush,
+        Command::Expire { ms: 9, range: Position::slot_start(0)..Position::END },
+        Command::Expire { ms: 9, range: Position::DEADLINES..Position::END },
         Command::Get { key },
         Command::MGet { keys: List::slice(&list) },
         Command::Exists { keys: List::slice(&list) },
