@@ -55,10 +55,15 @@ impl Groups {
         if turn.has_dataset_limit
             && turn.answers.lookups().wanted_bytes() > 0
             && !self.replicas[number].needs_blocks()
-            && !runtime::mutant!("evict.sample_is_not_loaded")
         {
-            self.outputs.push_back(Output::NeedsBlocks(number));
+            self.load_for_removals(number);
         }
+    }
+
+    /// Has the missed blocks loaded for a leader that chooses keys to evict or to expire.
+    pub(super) fn load_for_removals(&mut self, number: usize) {
+        runtime::mutant!("evict.sample_is_not_loaded" => return);
+        self.outputs.push_back(Output::NeedsBlocks(number));
     }
 
     /// Has a replica go on whose blocks are loaded, also with its next time entry.

@@ -8,7 +8,6 @@ use runtime::Disk;
 use super::Intake;
 use crate::app::Matter;
 use crate::metrics::Measure;
-use crate::shard::groups::Output;
 use crate::shard::groups::replica::leading::{Led, Writes};
 use crate::shard::groups::replica::time::Review;
 
@@ -98,7 +97,7 @@ impl<D: Disk> Intake<'_, D> {
             self.turn.answers.lookups().noting(|| replica.time_command(unix_ms, requests));
         if has_missed && !runtime::mutant!("expiry.blocks_are_not_loaded") {
             *replica.time_awaits_blocks() = true;
-            self.groups.outputs.push_back(Output::NeedsBlocks(number));
+            self.groups.load_for_removals(number);
         }
         command
     }
