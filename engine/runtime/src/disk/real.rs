@@ -21,7 +21,7 @@ use rustix::{
 use crate::{
     BLOCK_BYTES, Buffer, BufferMut, Disk, File, Ring,
     ring::blocking,
-    sys::{Lent, Operation},
+    sys::{Lent, Operation, WriteKind},
 };
 
 /// A durable write of at least this size is submitted at once, not at the end of the turn. The extra system call is
@@ -282,10 +282,10 @@ impl RealFile {
     }
 
     /// Writes some of `data`. Returns the bytes written.
-    async fn write_some(&self, offset: u64, data: Buffer, durable: bool) -> Result<u32, Errno> {
+    async fn write_some(&self, offset: u64, data: Buffer, kind: WriteKind) -> Result<u32, Errno> {
         let file = Rc::clone(&self.inner.descriptor);
-        let bytes = if durable { data.len() } else { 0 };
-        let written = self.inner.ring.core().start(Operation::Write { file, data, offset, durable });
+        let bytes = if kind == WriteKind::Dsync { data.len() } else { 0 };
+        let written = self.inner.ring.core().start(Operation::Write { file, data, offset, kind });
         self.begin_large(bytes);
         written.await.0
     }
@@ -293,7 +293,7 @@ impl RealFile {
     /// Writes some of `data` and syncs it if that was all. Returns the bytes written.
     async fn write_some_linked(&self, offset: u64, data: Buffer) -> Result<u32, Errno> {
         let (file, bytes) = (|| Rc::clone(&self.inner.descriptor), data.len());
-        let write = Operation::Write { file: file(), data, offset, durable: false };
+        let write = Operation::Write { file: file(), data, offset, kind: WriteKind::Inline };
         let sync = Operation::Sync { file: file() };
         let [write, sync] = self.inner.ring.core().start_linked(write, sync);
         self.begin_large(bytes);
@@ -316,8 +316,8 @@ impl RealFile {
         while done < data.len() {
             let (rest, at) = (data.slice(done..data.len()), offset + done as u64);
             let result = match how {
-                None => self.write_some(at, rest, false).await,
-                Some(SyncMode::Dsync) => self.write_some(at, rest, true).await,
+                None => self.write_some(at, rest, WriteKind::Background).await,
+                Some(SyncMode::Dsync) => self.write_some(at, rest, WriteKind::Dsync).await,
                 Some(SyncMode::LinkedSync) => self.write_some_linked(at, rest).await,
             };
             let bytes = match result {

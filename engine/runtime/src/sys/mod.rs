@@ -29,7 +29,7 @@ pub(crate) use eventfd::EventfdReader;
 pub use ids::{ListenerId, SocketId};
 pub(crate) use lent::{Lent, Pinned};
 pub(crate) use only_user::is_only_user;
-pub(crate) use operation::{Gathered, Operation, Target};
+pub(crate) use operation::{Gathered, Operation, Target, WriteKind};
 pub use operation::{MappedBytes, Part};
 pub use prefetch::prefetch;
 pub use receive_pool::ReceivedBuffer;

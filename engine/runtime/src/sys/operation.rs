@@ -35,6 +35,17 @@ impl Part {
     }
 }
 
+/// How a write is begun.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WriteKind {
+    /// By the submitting thread, for blocks that were written before.
+    Inline,
+    /// The same, and it is synced before it completes.
+    Dsync,
+    /// By a thread of the kernel. A write to new blocks takes a lock that ext4 holds while it waits for the disk.
+    Background,
+}
+
 /// Whom a completion is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
@@ -69,8 +80,8 @@ pub(crate) enum Operation {
     Send { socket: Rc<OwnedFd>, message: Gathered },
     /// Reads `bytes` bytes into `buffer[from..]`; may read less.
     Read { file: Rc<OwnedFd>, buffer: Lent, from: usize, bytes: usize, offset: u64 },
-    /// Writes `data`; may write less. Durable: synced before it completes.
-    Write { file: Rc<OwnedFd>, data: Buffer, offset: u64, durable: bool },
+    /// Writes `data`; may write less.
+    Write { file: Rc<OwnedFd>, data: Buffer, offset: u64, kind: WriteKind },
     /// fdatasync.
     Sync { file: Rc<OwnedFd> },
     /// Completes each time the descriptor is signalled, until it fails.
@@ -120,10 +131,14 @@ impl Operation {
                 let bytes = operation_bytes(*bytes);
                 opcode::Read::new(fd(file), buffer.as_ptr(*from), bytes).offset(*offset).build()
             }
-            Operation::Write { file, data, offset, durable } => {
-                let flags = if *durable { libc::RWF_DSYNC } else { 0 };
-                let bytes = operation_bytes(data.len());
-                opcode::Write::new(fd(file), data.as_ptr(), bytes).offset(*offset).rw_flags(flags).build()
+            Operation::Write { file, data, offset, kind } => {
+                let write =
+                    opcode::Write::new(fd(file), data.as_ptr(), operation_bytes(data.len())).offset(*offset);
+                match kind {
+                    WriteKind::Inline => write.build(),
+                    WriteKind::Dsync => write.rw_flags(libc::RWF_DSYNC).build(),
+                    WriteKind::Background => write.build().flags(squeue::Flags::ASYNC),
+                }
             }
             Operation::Sync { file } => {
                 opcode::Fsync::new(fd(file)).flags(types::FsyncFlags::DATASYNC).build()
