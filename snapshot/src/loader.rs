@@ -15,7 +15,7 @@ use runtime::Disk;
 
 use crate::cache::blocks::Copies;
 use crate::cache::blocks::{BlockCache, Load};
-use crate::cache::open_file::{OpenFile, of_items};
+use crate::cache::open_file::{Mapping, OpenFile, of_items};
 use crate::cache::pager::{Bytes, Pager, Pages, Read, share_core};
 use crate::compaction::merge::Merge;
 use crate::compaction::output::SLICE_BYTES;
@@ -168,7 +168,7 @@ impl<D: Disk> Loader<D> {
         } else if is_newest {
             file = self.load_first_block(file, check).await?;
         }
-        Ok(OpenFile { file, reference, check, _guard: Some(guard) })
+        Ok(OpenFile { file, reference, check, guard: Some(Arc::new(guard)) })
     }
 
     async fn open_ends(&self, path: PathBuf, reads_front_ahead: bool) -> Result<File, SnapshotError> {
@@ -293,6 +293,27 @@ impl<D: Disk> Loader<D> {
             .await?;
         loads.iter().zip(copies).for_each(|(load, copies)| *load.copies.borrow_mut() = copies);
         Ok(())
+    }
+
+    /// Whether [`collect`](Self::collect) has work.
+    pub fn has_garbage(&self) -> bool {
+        self.cache.has_closed() || self.folder.has_garbage()
+    }
+
+    /// Unmaps the closed files on a thread that may wait, and then has the folder [delete](Folder::collect) the unused ones.
+    ///
+    /// # Errors
+    /// As for [`Folder::collect`].
+    pub async fn collect(&self) -> Result<usize, SnapshotError> {
+        let closed = self.cache.take_closed();
+        if !closed.is_empty() {
+            let close = move || {
+                closed.into_iter().for_each(Mapping::close);
+                Ok(())
+            };
+            self.pager.run(self.folder.disk(), Vec::new(), false, close).await?;
+        }
+        self.folder.collect().await
     }
 
     /// Gives the pages of evicted blocks back to the system.

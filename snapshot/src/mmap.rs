@@ -167,6 +167,14 @@ impl Map {
         let given = unsafe { self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, start, end - start) };
         let _as_far_as_it_lets = given;
     }
+
+    /// The same for all of its pages, a part at a time.
+    pub(crate) fn give_back_all(&self) {
+        let bytes = self.map.len();
+        (0..bytes)
+            .step_by(GIVEN_UP_BYTES)
+            .for_each(|start| self.give_back(start..bytes.min(start + GIVEN_UP_BYTES)));
+    }
 }
 
 impl Deref for Map {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use crate::cache::lookups::{Lookups, ROUND_BYTES_MAX};
-use crate::cache::open_file::OpenFile;
+use crate::cache::open_file::{Mapping, OpenFile};
 use crate::cache::page_checks::PageChecks;
 use crate::cache::pager::Bytes;
 use crate::file::block_states::Decompressed;
@@ -39,12 +39,15 @@ pub struct BlockCache {
     is_scrubbed: Cell<bool>,
     /// Evicted blocks whose pages are still in the address space.
     evicted: RefCell<Vec<(Weak<OpenFile>, Ranges)>>,
+    /// The mappings of the files that are closed.
+    closed: RefCell<Vec<Mapping>>,
     page_checks: PageChecks,
     lookups: Lookups,
 }
 
 struct CachedFile {
     open: Weak<OpenFile>,
+    mapping: Option<Mapping>,
     /// The blocks before this one were verified since the start.
     scrubbed_to: Cell<usize>,
     /// A block of it was loaded and kept.
@@ -99,6 +102,7 @@ impl BlockCache {
             hand: Cell::default(),
             is_scrubbed: Cell::new(true),
             evicted: RefCell::default(),
+            closed: RefCell::default(),
             page_checks: PageChecks::default(),
             lookups: Lookups::new(bytes_max),
         }
@@ -189,8 +193,14 @@ impl BlockCache {
         }
         let (needs_scrub, open) = (needs_scrub && !open.is_resident(), Arc::new(open));
         let scrubbed_to = Cell::new(if needs_scrub { 0 } else { usize::MAX });
-        let file = CachedFile { open: Arc::downgrade(&open), scrubbed_to, was_read: Cell::new(false) };
-        self.files.borrow_mut().insert(open.reference.name, file);
+        let file = CachedFile {
+            open: Arc::downgrade(&open),
+            mapping: open.mapping(),
+            scrubbed_to,
+            was_read: Cell::new(false),
+        };
+        let replaced = self.files.borrow_mut().insert(open.reference.name, file);
+        self.closed.borrow_mut().extend(replaced.and_then(|file| file.mapping));
         self.is_scrubbed.set(self.is_scrubbed() && !needs_scrub);
         self.lookups.set_may_miss(self.lookups.may_miss() || !open.is_resident());
         if open.held_bytes() > 0 && !self.has_room(0) {
@@ -205,12 +215,31 @@ impl BlockCache {
 
     /// Counts what is resident: blocks, and copies of indexes and filters.
     pub fn bytes(&self) -> u64 {
-        let mut bytes = 0;
-        self.files
-            .borrow_mut()
-            .retain(|_, file| file.open.upgrade().inspect(|open| bytes += open.held_bytes()).is_some());
-        self.held_bytes.set(bytes);
-        bytes
+        self.forget_closed();
+        let files = self.files.borrow();
+        self.held_bytes
+            .set(files.values().filter_map(|file| file.open.upgrade()).map(|open| open.held_bytes()).sum());
+        self.held_bytes.get()
+    }
+
+    fn forget_closed(&self) {
+        self.files.borrow_mut().retain(|_, file| {
+            let is_closed = file.open.strong_count() == 0;
+            self.closed.borrow_mut().extend(file.mapping.take_if(|_| is_closed));
+            !is_closed
+        });
+    }
+
+    /// Whether closed files are still mapped.
+    pub(crate) fn has_closed(&self) -> bool {
+        self.forget_closed();
+        !self.closed.borrow().is_empty()
+    }
+
+    /// Their mappings.
+    pub(crate) fn take_closed(&self) -> Vec<Mapping> {
+        self.forget_closed();
+        self.closed.take()
     }
 
     /// Whether so many bytes more fit without an eviction.

@@ -14,6 +14,7 @@ use crate::folder::Guard;
 use crate::format::manifest::FileReference;
 use crate::format::tombstones::Span;
 use crate::machine::frozen::CheckEntry;
+use crate::mmap::Map;
 
 /// An open file. It is not deleted while this lives.
 pub(crate) struct OpenFile {
@@ -22,10 +23,29 @@ pub(crate) struct OpenFile {
     /// The machine's check of each entry that is loaded.
     pub check: CheckEntry,
     /// `None`: a tool reads it, and nothing deletes files.
-    pub _guard: Option<Guard>,
+    pub guard: Option<Arc<Guard>>,
+}
+
+/// What outlasts an open file until a thread that may wait has unmapped it. That takes time for each of its pages.
+pub(crate) struct Mapping {
+    bytes: Bytes,
+    _guard: Option<Arc<Guard>>,
+}
+
+impl Mapping {
+    /// Unmaps the file, which can then be deleted.
+    pub fn close(self) {
+        self.bytes.map().into_iter().for_each(Map::give_back_all);
+    }
 }
 
 impl OpenFile {
+    /// Its mapping, if it has one.
+    pub fn mapping(&self) -> Option<Mapping> {
+        let bytes = self.file.bytes();
+        bytes.map().map(|_| Mapping { bytes: bytes.clone(), _guard: self.guard.clone() })
+    }
+
     /// The entry that it stands at.
     pub fn index(&self) -> Index {
         self.reference.name.id.index

@@ -108,6 +108,11 @@ impl<D: Disk> Compaction<D> {
         self.next.is_none() && self.wanted.is_some()
     }
 
+    /// Whether it was [cancelled](Self::cancel).
+    pub fn is_cancelled(&self) -> bool {
+        self.wanted.is_none()
+    }
+
     /// The files that it has made or moved.
     pub fn output(&self) -> &Run {
         &self.output

@@ -20,7 +20,7 @@ use crate::format::tombstones::{RangeTombstones, is_deleted};
 /// A step also ends when it has read this multiple of a file's size, as of data that is dead or compresses very well.
 const READ_TIMES_MAX: u64 = 8;
 /// Dead bytes count for one part in this many towards a step's pace, because they are not written.
-const DEAD_PARTS: usize = 8;
+const DEAD_PACE_PARTS: usize = 8;
 
 /// What holds for all steps of a compaction.
 #[derive(Debug)]
@@ -137,7 +137,8 @@ impl Step {
                 if let Some(output) = &mut output {
                     output.flush().await?;
                 }
-                rest(std::mem::take(&mut slice_bytes) + std::mem::take(&mut dead_bytes) / DEAD_PARTS).await;
+                rest(std::mem::take(&mut slice_bytes) + std::mem::take(&mut dead_bytes) / DEAD_PACE_PARTS)
+                    .await;
                 self.wanted.upgrade().ok_or(FlushError::Cancelled)?;
             }
         }

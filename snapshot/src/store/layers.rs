@@ -394,6 +394,13 @@ impl Store {
         }
     }
 
+    /// Runs `look` only to request the blocks that it misses, and says whether it has missed any. A panic in it is dropped.
+    pub fn misses_blocks(&self, look: impl FnOnce()) -> bool {
+        let probe =
+            |files: &Saved| files.lookups.probe(1, || crate::machine::panics::caught(look).ok()).is_err();
+        self.rows.files.as_ref().is_some_and(probe)
+    }
+
     /// The result of `look`, if that misses no block. A miss does not void the look around it.
     pub fn if_resident<R>(&self, look: impl FnOnce() -> R) -> Option<R> {
         let looked = self.resident_only(look).ok();

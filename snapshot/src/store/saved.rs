@@ -83,8 +83,24 @@ impl Version {
 
     pub(super) fn search<'a>(&'a self, key: &[u8], reader: Reader<'a>) -> Result<Found<'a>, Miss> {
         let Some(oldest) = self.runs.len().checked_sub(1) else { return Ok(None) };
-        let (upper, hash) =
-            (if runtime::mutant!("store.reads_oldest_file") { 0 } else { oldest }, key_hash(key));
+        let upper = if runtime::mutant!("store.reads_oldest_file") { 0 } else { oldest };
+        if let found @ Some(_) = self.search_filtered(key, upper, reader)? {
+            return Ok(found);
+        }
+        let open = self.file_of(oldest, key);
+        let found = open.file.get_by(key, reader).map_err(|error| Miss::of(error, open))?;
+        Ok(found.map(|value| (value, open.index())))
+    }
+
+    /// Searches the `upper` newest runs, and reads a block only if its filter may hold the key.
+    #[inline]
+    fn search_filtered<'a>(
+        &'a self,
+        key: &[u8],
+        upper: usize,
+        reader: Reader<'a>,
+    ) -> Result<Found<'a>, Miss> {
+        let hash = key_hash(key);
         for first in (0..upper).step_by(RUNS_AT_ONCE) {
             // The filters of several runs are found before any is read, so that the processor waits for their memory only once.
             let files = (first..upper.min(first + RUNS_AT_ONCE)).map(|run| self.file_of(run, key));
@@ -98,9 +114,7 @@ impl Version {
                 }
             }
         }
-        let open = self.file_of(oldest, key);
-        let found = open.file.get_by(key, reader).map_err(|error| Miss::of(error, open))?;
-        Ok(found.map(|value| (value, open.index())))
+        Ok(None)
     }
 }
 
@@ -164,7 +178,7 @@ impl Saved {
                 file: SortedFile::open(bytes, path)?,
                 reference: *reference,
                 check,
-                _guard: None,
+                guard: None,
             }))
         };
         Ok(Saved::new(files.iter().map(open).collect::<Result<_, SnapshotError>>()?, Lookups::default()))
@@ -199,9 +213,10 @@ impl Saved {
         found.or_else(|miss| self.lookups.missed(miss).map(|()| None))
     }
 
-    /// The same in resident blocks. Nothing is loaded for it.
+    /// The same in resident blocks. Nothing is loaded for it, and a new key seldom touches a block, whose pages may be gone.
     pub(super) fn find_resident(&self, key: &[u8]) -> Result<Found<'_>, NotYet> {
-        self.search(key, Access::Resident).or_else(|miss| match miss {
+        let reader = Reader { access: Access::Resident, pins: &self.pins };
+        self.version.search_filtered(key, self.version.runs.len(), reader).or_else(|miss| match miss {
             Miss::NotResident(..) => Err(NotYet),
             Miss::Damaged(_) => self.lookups.missed(miss).map(|()| None),
         })

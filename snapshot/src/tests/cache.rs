@@ -2,11 +2,13 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use testkit::disk::block_on;
 
 use super::GROUP;
 use super::group::{Group, REFUSED, cold, key};
+use crate::cache::pager::Bytes;
 use crate::file::reader::Section;
 use crate::{Load, NotYet, SnapshotError};
 
@@ -148,9 +150,25 @@ fn files_are_kept_while_they_are_open_also_an_empty_one() {
     assert_eq!((files.get(b"key"), files.entries_from(b"").count()), (None, 0));
     group.store.clear();
     group.loader.folder.forget(GROUP);
-    assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 0);
+    assert_eq!(block_on(group.loader.collect()).unwrap(), 0);
     drop(files);
-    assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 1);
+    assert_eq!(block_on(group.loader.collect()).unwrap(), 1);
+}
+
+#[test]
+fn a_closed_file_stays_mapped_until_a_collection_unmaps_and_deletes_it() {
+    let (mut group, files) = cold(&[8000], u64::MAX);
+    let Some(Bytes::Mapped(map)) = files.files().next().map(|open| open.file.bytes()) else {
+        panic!("it is mapped")
+    };
+    let map = Arc::downgrade(map);
+    group.store = crate::Store::new(0);
+    group.loader.folder.forget(GROUP);
+    drop(files);
+    assert!(group.loader.has_garbage() && map.strong_count() == 1);
+    assert_eq!(block_on(group.loader.folder.collect()).unwrap(), 0, "no mapped file is deleted");
+    assert_eq!(block_on(group.loader.collect()).unwrap(), 1);
+    assert!(!group.loader.has_garbage() && map.strong_count() == 0);
 }
 
 #[test]
@@ -171,4 +189,21 @@ fn a_block_whose_pages_the_system_has_taken_back_is_missed_and_loaded_again() {
     (0..8000).for_each(|number| _ = rounds(number * 10));
     let lost: u64 = (0..1000).map(|_| cache.review_pages()).sum();
     assert!(lost > 100 && !cache.lookups().may_miss(), "the checks end when no more than {lost} are lost");
+}
+
+#[test]
+fn a_write_of_a_new_key_seldom_touches_a_block() {
+    let (mut group, _) = cold(&[8000], u64::MAX);
+    group.restart(false).unwrap();
+    (0..8000).for_each(|number| _ = rounds_of_get(&group, number * 10));
+    group.loader.cache.take_pages_back();
+    group.loader.cache.review_pages();
+    let mut touched = |offset: u32| {
+        (0..8000_u32)
+            .step_by(40)
+            .for_each(|number| group.store.put(&key(number * 10 + offset), (b"v", b""), |_| ()));
+        group.loader.cache.review_pages()
+    };
+    let (by_new, by_old) = (touched(5), touched(0));
+    assert!(by_new < 15 && by_old > 50, "{by_new} and {by_old} blocks");
 }

@@ -1,5 +1,6 @@
 //! The count of dead bytes follows what is deleted or replaced, and what merges drop.
 
+use std::cell::Cell;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 
@@ -8,7 +9,7 @@ use testkit::disk::block_on;
 
 use super::group::{Group, cold, key};
 use super::spec;
-use crate::{Changes, FlushError, Flushed, Merges};
+use crate::{Changes, FlushError, Flushed, Merges, Rest};
 
 const KEYS: u32 = 4000;
 
@@ -77,4 +78,27 @@ fn keys_that_are_not_in_memory_and_ranges_count_once() {
     assert_about(group.store.hidden_bytes(), files.bytes() / 4 * 3);
     group.store.clear();
     assert_eq!(group.store.hidden_bytes(), u64::MAX);
+}
+
+#[test]
+fn dead_bytes_count_for_an_eighth_of_a_compactions_pace() {
+    let paced_bytes = |deleted: u32| {
+        let mut group = Group::new(0, u64::MAX);
+        group.write_as(crate::Encoding::Raw);
+        (0..KEYS).for_each(|number| group.store.put(&key(number), (&[1; 1000], b""), |_| ()));
+        group.flush();
+        (0..deleted).for_each(|number| group.store.delete(&key(number)));
+        group.flush();
+        let sum = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&sum);
+        let rest: Rest = Rc::new(move |bytes| {
+            counted.update(|sum| sum + bytes as u64);
+            Box::pin(async {})
+        });
+        let mut compaction = group.begin_compaction(0..group.manifest().runs.len(), u64::MAX);
+        block_on(compaction.begin_step().unwrap().run(&group.disk, rest)).unwrap();
+        sum.get()
+    };
+    assert_about(paced_bytes(1), 1000 * u64::from(KEYS));
+    assert_about(paced_bytes(KEYS - 1), 1000 * u64::from(KEYS) / 8);
 }

@@ -100,7 +100,7 @@ impl Group {
         self.loader.folder.publish(&compacted.manifest);
         self.store
             .follow_compaction(block_on(self.loader.open_new(&compacted.manifest.runs.concat(), CHECK))?);
-        block_on(self.loader.folder.collect())?;
+        block_on(self.loader.collect())?;
         Ok(bytes)
     }
 

@@ -77,7 +77,7 @@ fn threads_read_a_checkpoint_while_its_shard_evicts_and_replaces_it() {
         assert!(group.loader.folder.has(old));
         drop(running);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
-        block_on(group.loader.folder.collect()).unwrap();
+        block_on(group.loader.collect()).unwrap();
         assert!(!group.loader.folder.has(old));
     }
 }

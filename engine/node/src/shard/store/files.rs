@@ -37,9 +37,9 @@ impl<D: Disk> Files<D> {
 
     /// Starts a job that deletes the files which no published manifest names and no guard holds.
     pub(super) fn delete_unused(&self) {
-        let folder = self.folder().clone();
+        let loader = self.loader.clone();
         self.jobs.spawn(async move {
-            let deleted = folder.collect().await;
+            let deleted = loader.collect().await;
             deleted
                 .inspect_err(|error| tracing::warn!(%error, "old snapshot files stay for now"))
                 .unwrap_or(0)

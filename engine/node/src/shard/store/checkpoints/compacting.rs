@@ -257,8 +257,8 @@ impl<D: Disk> Checkpoints<D> {
             (runs, is_blocked) =
                 (runs.max(files.count), is_blocked || self.lacks_place(turn, groups, number));
         }
-        // A load of blocks or a lent machine may have held a file when its manifest was replaced.
-        if turn.now >= self.collect_at && self.files.folder().has_garbage() {
+        // A load of blocks or a lent machine may have held a file open when its manifest was replaced.
+        if turn.now >= self.collect_at && self.files.loader.has_garbage() {
             self.collect_at = turn.now + COLLECT_INTERVAL;
             self.files.delete_unused();
         }
