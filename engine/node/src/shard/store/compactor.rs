@@ -50,6 +50,8 @@ struct Running<D: Disk> {
     class: u32,
     /// If it merges all runs: their dead bytes that it has not reported yet.
     dead_bytes: Option<u64>,
+    /// By how much flushes may still lower its group's live bytes, before it is outdated.
+    slack_bytes: u64,
     /// The machine's check, if that reads from files.
     check: Option<CheckEntry>,
     news: News,
@@ -141,6 +143,20 @@ impl<D: Disk> Compactor<D> {
         }
     }
 
+    /// Follows a flush that has changed the live bytes of a replica. It cancels a compaction that has more left to read than lives, if
+    /// the live bytes have halved since its start. That one would copy deleted keys while the one that drops them waits.
+    pub(super) fn follow_flush(&mut self, replica: usize, before_bytes: u64, after_bytes: u64) {
+        for running in self.running.iter_mut().filter(|running| running.replica == replica) {
+            let slack_bytes = running.slack_bytes.saturating_add(after_bytes).checked_sub(before_bytes);
+            running.slack_bytes = slack_bytes.unwrap_or(0);
+            let is_outdated = slack_bytes.is_none() && running.compaction.left_bytes() > after_bytes;
+            if is_outdated && !runtime::mutant!("compaction.copies_deleted_keys") {
+                runtime::mark!("compaction.cancelled");
+                running.compaction.cancel();
+            }
+        }
+    }
+
     /// Begins a compaction of a replica, if its runs call for one and it has room.
     pub(super) fn begin(
         &mut self,
@@ -156,6 +172,10 @@ impl<D: Disk> Compactor<D> {
         ) else {
             return;
         };
+        // A smaller one would get ahead of the successor of a cancelled one, whose step has yet to end.
+        if state.awaits_compaction && self.of(number).any(|running| running.compaction.is_cancelled()) {
+            return;
+        }
         let (form, sizes, free) = (
             files.form(turn, Some(&manifest)),
             snapshot::sizes_of(&manifest.runs),
@@ -204,6 +224,7 @@ impl<D: Disk> Compactor<D> {
             class: class_of(&runs),
             compaction: Compaction::new(files.folder(), &manifest, runs, terms),
             dead_bytes: is_all.then(|| state.dead_bytes(0)),
+            slack_bytes: state.live_bytes() / 2,
             check: check_of(replica),
             news: News::None,
             opened: None,

@@ -94,6 +94,11 @@ impl GroupFiles {
         self.dead_bytes.saturating_add(hidden_bytes).min(self.bytes)
     }
 
+    /// The bytes that no newer file hides.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.bytes - self.dead_bytes(0)
+    }
+
     /// Takes off the dead bytes that a compaction has dropped, and returns the rest.
     pub(super) fn drop_dead(&mut self, bytes: u64) -> u64 {
         self.dead_bytes = self.dead_bytes(0).saturating_sub(bytes);
@@ -113,7 +118,8 @@ impl GroupFiles {
     fn is_worth_it(&self, now: Time, hidden_bytes: u64, parts: u64, free_bytes: u64) -> bool {
         let dead_bytes = self.dead_bytes(hidden_bytes);
         let live_bytes = self.bytes - dead_bytes;
-        if self.awaits_compaction && hidden_bytes < self.bytes {
+        // A flush that hides half of what lives is worth it, because after deletes it cancels the running compaction.
+        if self.awaits_compaction && hidden_bytes <= self.live_bytes().max(self.bytes / DEAD_PARTS) / 2 {
             return false;
         }
         let needed_bytes = (live_bytes / (self.bytes / self.stored_bytes.max(1)).max(1)).min(self.room_bytes);

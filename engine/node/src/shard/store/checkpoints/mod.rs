@@ -713,6 +713,10 @@ impl<D: Disk> Checkpoints<D> {
             let Built { replica, manifest, dead_bytes, guards, served } = built;
             let new = GroupFiles::of(&manifest, dead_bytes, self.file_bytes_min);
             let is_due = source == Source::Compaction && self.files_of(groups, replica).is_due;
+            if source == Source::Flush {
+                let before_bytes = self.files_of(groups, replica).live_bytes();
+                self.compactor.follow_flush(replica, before_bytes, new.live_bytes());
+            }
             self.files_of(groups, replica).replace(new);
             self.files_of(groups, replica).is_due = is_due;
             self.files.folder().publish(&manifest);
