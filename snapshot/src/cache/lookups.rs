@@ -65,6 +65,8 @@ struct Inner {
     /// Only resident blocks are read, and a walk that misses wants at least so many.
     ahead_blocks: Cell<Option<usize>>,
     misses: Cell<u64>,
+    /// The misses of all looks.
+    misses_total: Cell<u64>,
     /// What the look under way has wanted, also for rounds that were loaded while it was paused.
     missed_bytes: Cell<u64>,
     /// The look under way serves only to find the blocks that it needs.
@@ -250,6 +252,14 @@ impl Lookups {
         (result, self.has_missed())
     }
 
+    /// The same for work that consists of several looks.
+    #[inline]
+    pub fn noting_all<R>(&self, work: impl FnOnce() -> R) -> (R, bool) {
+        let before = self.0.misses_total.get();
+        let result = work();
+        (result, self.0.misses_total.get() > before)
+    }
+
     #[inline]
     pub(crate) fn forget_miss(&self) {
         self.0.misses.set(0);
@@ -273,11 +283,6 @@ impl Lookups {
 
     pub(crate) fn set_may_miss(&self, may_miss: bool) {
         self.0.may_miss.set(may_miss);
-    }
-
-    /// The size of the blocks that are wanted for the next round.
-    pub fn wanted_bytes(&self) -> u64 {
-        self.0.wanted_bytes.get()
     }
 
     pub(super) fn take_wanted(&self) -> Vec<(Weak<OpenFile>, usize)> {
@@ -343,6 +348,7 @@ impl Lookups {
         };
         runtime::mark!("cache.missed");
         self.0.misses.update(|misses| misses + 1);
+        self.0.misses_total.update(|misses| misses + 1);
         IS_VOID.set(self.0.drops_panics.get());
         let Inner { wanted, wanted_bytes, missed_bytes, .. } = &*self.0;
         while wanted_bytes.get() < ROUND_BYTES_MAX {

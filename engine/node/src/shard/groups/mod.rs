@@ -19,6 +19,7 @@ mod inspection;
 pub(super) mod intake;
 mod leader;
 pub(super) mod placer;
+mod removals;
 mod replica;
 mod retiring;
 mod rollback;

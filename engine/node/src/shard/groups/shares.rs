@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raft::{GroupId, Time};
 
+use super::Groups;
 use super::group::Group;
-use super::{Groups, Output};
 use crate::app::{Ahead, Dataset};
 use crate::base::wire::{Note, Share};
 use crate::shard::peers::Peers;
@@ -23,7 +23,10 @@ impl Groups {
         for number in self.numbers().filter(|_| has_shares) {
             let replica = &self.replicas[number];
             if replica.raft().is_leader() && replica.group().0 > 0 && !replica.is_busy() {
-                replica.machine().inspect(|machine| machine.look_ahead(Ahead::Victims));
+                self.choose_removals(turn, number, |replica| {
+                    replica.machine().inspect(|machine| machine.look_ahead(Ahead::Victims))
+                });
+                let replica = &self.replicas[number];
                 let Dataset { bytes, slots, eviction_bar, .. } = replica.machine().status().dataset;
                 own.push(Share {
                     term: replica.raft().term().0,
@@ -32,7 +35,6 @@ impl Groups {
                     slots,
                     eviction_bar: if can_evict { eviction_bar } else { 0 },
                 });
-                self.load_sample(turn, number);
             }
         }
         for link in 0..peers.len() {
@@ -47,30 +49,6 @@ impl Groups {
         let bars =
             self.shares.values().filter(|(_, until)| turn.now < *until).map(|(share, _)| share.eviction_bar);
         turn.directory.shard(turn.shard).dataset.set_eviction_bar(bars.max().unwrap_or(0));
-    }
-
-    /// Has the blocks loaded that a leader has missed in its sample of keys to evict. No request waits for them, so nothing else would.
-    #[inline]
-    pub(super) fn load_sample(&mut self, turn: &Turn, number: usize) {
-        if turn.has_dataset_limit
-            && turn.answers.lookups().wanted_bytes() > 0
-            && !self.replicas[number].needs_blocks()
-        {
-            self.load_for_removals(number);
-        }
-    }
-
-    /// Has the missed blocks loaded for a leader that chooses keys to evict or to expire.
-    pub(super) fn load_for_removals(&mut self, number: usize) {
-        runtime::mutant!("evict.sample_is_not_loaded" => return);
-        self.outputs.push_back(Output::NeedsBlocks(number));
-    }
-
-    /// Has a replica go on whose blocks are loaded, also with its next time entry.
-    pub(in crate::shard) fn resume_after_load(&mut self, number: usize) {
-        self.replicas[number].blocks_are_loaded();
-        self.mark_dirty(number);
-        self.overdue.extend(std::mem::take(self.replicas[number].time_awaits_blocks()).then_some(number));
     }
 
     pub(in crate::shard) fn hear_shares(&mut self, now: Time, shares: Vec<Share>) {

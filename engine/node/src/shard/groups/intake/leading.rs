@@ -177,7 +177,6 @@ impl<D: Disk> Intake<'_, D> {
             let Some(writes) = replica.judge_writes(led) else { return false };
             replica.lead(now, unix_ms, log, writes, led)
         };
-        self.groups.load_sample(self.turn, number);
         done == Led::All || self.no_room(number)
     }
 

@@ -11,9 +11,11 @@ impl<D: Disk> Intake<'_, D> {
     pub(crate) fn lead_screened(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let mut led = 0;
         while led < requests.len() {
-            let replica = &mut self.groups.replicas[number];
+            // A stretch ends where a time entry is due, so it makes that choice too.
             let Stretch { replaced, way, bounds } =
-                replica.stretch(&requests[led..], replica.unix_ms(self.peers, self.turn.now));
+                self.groups.choose_removals(self.turn, number, |replica| {
+                    replica.stretch(&requests[led..], replica.unix_ms(self.peers, self.turn.now))
+                });
             let some: Offers<'_> = std::iter::zip(&requests[led..], &replaced)
                 .map(|((head, body), new)| (*head, new.as_ref().map_or(*body, |new| new as &dyn Encode)))
                 .collect();

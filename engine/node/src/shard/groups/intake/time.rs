@@ -62,7 +62,7 @@ impl<D: Disk> Intake<'_, D> {
     /// Proposes the next time entry where the last one left keys due.
     pub(crate) fn propose_overdue_times(&mut self) {
         for number in std::mem::take(&mut self.groups.overdue) {
-            if !*self.groups[number].time_awaits_blocks() {
+            if !self.groups[number].is_time_entry_postponed() {
                 self.propose_time(number);
             }
         }
@@ -81,7 +81,6 @@ impl<D: Disk> Intake<'_, D> {
         if let Some(command) = self.choose_time(number, unix_ms, iter::once(None)) {
             self.offer_one((&self.groups[number].time_head(self.turn.now), &command));
         }
-        self.groups.load_sample(self.turn, number);
     }
 
     /// The time entry that is due before these requests, if one is. The blocks that its choice has missed are loaded for the next.
@@ -92,13 +91,6 @@ impl<D: Disk> Intake<'_, D> {
         unix_ms: u64,
         requests: impl Iterator<Item = Option<Vec<u8>>>,
     ) -> Option<Vec<u8>> {
-        let replica = &mut self.groups.replicas[number];
-        let (command, has_missed) =
-            self.turn.answers.lookups().noting(|| replica.time_command(unix_ms, requests));
-        if has_missed && !runtime::mutant!("expiry.blocks_are_not_loaded") {
-            *replica.time_awaits_blocks() = true;
-            self.groups.load_for_removals(number);
-        }
-        command
+        self.groups.choose_removals(self.turn, number, |replica| replica.time_command(unix_ms, requests))
     }
 }

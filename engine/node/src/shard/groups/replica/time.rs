@@ -91,9 +91,18 @@ impl Replica {
         self.unix_ms(peers, now).is_some_and(|unix_ms| status.due_ms <= unix_ms)
     }
 
-    /// Whether its next time entry waits for a load of blocks.
-    pub(crate) fn time_awaits_blocks(&mut self) -> &mut bool {
-        &mut self.time.awaits_blocks
+    /// Has its next time entry wait for a load of blocks.
+    pub(crate) fn postpone_time_entry(&mut self) {
+        self.time.is_postponed = true;
+    }
+
+    pub(crate) fn is_time_entry_postponed(&self) -> bool {
+        self.time.is_postponed
+    }
+
+    /// Ends that wait. False: there was none.
+    pub(crate) fn resume_time_entry(&mut self) -> bool {
+        std::mem::take(&mut self.time.is_postponed)
     }
 
     /// Whether it leads, and needs a time entry at once to evict keys.

@@ -16,7 +16,7 @@ pub(super) struct Timekeeping {
     pub(super) due_ms: u64,
     pub(super) entry: TimeEntry,
     /// The choice of its next time entry has missed blocks, which are being loaded.
-    pub(super) awaits_blocks: bool,
+    pub(super) is_postponed: bool,
 }
 
 impl Timekeeping {
