@@ -1,5 +1,7 @@
 //! Runs requests and entries before their time, only to request the blocks that they will miss.
 
+use std::collections::BTreeMap;
+
 use raft::{Check, Entry, EntryId, EntryKind};
 use runtime::Buffer;
 use snapshot::{Attempts, Lookups};
@@ -14,7 +16,7 @@ use crate::base::health::Doing;
 use crate::base::level::Level;
 use crate::request::{Kind, Lane, Offer, ReplyTo, RequestHead, encoded};
 use crate::shard::answers::WALK_BLOCKS;
-use crate::shard::groups::leader::{ColdLanes, Warmth};
+use crate::shard::groups::leader::{ColdLanes, Warmth, lane_of};
 
 /// After a miss a leader returns logged bundles for this many entries and decisions.
 const PROGRESS_AFTER_MISS: u64 = 1024;
@@ -27,6 +29,11 @@ fn may_wait_aside(head: &RequestHead) -> bool {
         Lane::Step => head.kind == Kind::Read && !runtime::mutant!("locks.cold_step_holds_all"),
         _ => matches!(head.kind, Kind::Read | Kind::Write | Kind::Decide),
     }
+}
+
+/// Whether the blocks of further requests would evict those that probes have missed. A request may have many keys.
+fn are_enough(misses: u64, lookups: &Lookups) -> bool {
+    misses >= lookups.keys_ahead_max() as u64 && !runtime::mutant!("write.loads_too_far")
 }
 
 impl Replica {
@@ -88,18 +95,24 @@ impl Replica {
         let places = lanes
             .choose_probes(requests, has_lately_missed, lookups.keys_ahead_max(), needs_probe)
             .into_iter();
-        let probes = Vec::from_iter(places.map(|at| (at, requests[at].0.kind, encoded(requests[at].1))));
+        let probes = Vec::from_iter(places.map(|at| (at, *requests[at].0, encoded(requests[at].1))));
         if probes.is_empty() {
             return;
         }
         let entry = EntryId::new(self.raft.term(), self.raft.last().next());
         let ended = self.start_task(lookups, Doing::Reading(self.group), move |worker, lookups| {
-            let probe = |(place, kind, bytes): &(usize, Kind, Vec<u8>)| {
-                let (ahead, blocks) = match kind {
+            let mut misses = BTreeMap::new();
+            let probe = |(place, head, bytes): &(usize, RequestHead, Vec<u8>)| {
+                let of_lane = misses.entry(lane_of(head.reply_to)).or_insert(0);
+                if head.reply_to.lane().keeps_order() && are_enough(*of_lane, lookups) {
+                    return (*place, Warmth::Cold);
+                }
+                let (ahead, blocks) = match head.kind {
                     Kind::Read | Kind::Decide => (Ahead::Read(bytes), WALK_BLOCKS),
                     _ => (Ahead::Write(entry, level, bytes), 1),
                 };
                 lookups.look_ahead(blocks, || worker.machine.inspect(|machine| machine.look_ahead(ahead)));
+                *of_lane += lookups.misses();
                 (*place, if lookups.has_missed() { Warmth::Cold } else { Warmth::Warm })
             };
             Ended::Found(probes.iter().map(probe).collect())
@@ -130,10 +143,15 @@ impl Replica {
         self.start_task(lookups, Doing::Applying(self.group, next), move |worker, lookups| {
             let later = raft::entries(&bytes, Check::Shape).filter_map(Result::ok);
             let later = later.filter(|entry| entry.id.index > next && entry.kind == EntryKind::Command);
+            let mut misses = 0;
             for Entry { id, command, .. } in later.take(PROBED_MAX.min(lookups.keys_ahead_max())) {
                 lookups.look_ahead(1, || {
                     worker.machine.inspect(|machine| machine.look_ahead(Ahead::Blocks(id, level, command)))
                 });
+                misses += lookups.misses();
+                if are_enough(misses, lookups) {
+                    break;
+                }
             }
             Ended::Probed
         });
