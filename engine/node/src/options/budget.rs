@@ -102,6 +102,13 @@ impl Budget {
                 "the settings may take {needs} of memory, and the process may use {memory}: lower --state-memory-mib and --snapshot-after-mib, or leave them out"
             );
         }
+        if self.mapped_bytes < MAPPED_BYTES_MIN {
+            tracing::warn!(
+                "the block cache has {}: with less than {} the blocks of data on the disk evict each other, and are loaded many times; raise --mapped-memory-mib, or leave it out",
+                Mib::from_bytes(self.mapped_bytes),
+                Mib::from_bytes(MAPPED_BYTES_MIN)
+            );
+        }
         let quota = limits.cpus(usize::from(shards));
         if quota < usize::from(shards) {
             tracing::warn!("{shards} shards share a quota of {cpus}: each waits while the others work");
