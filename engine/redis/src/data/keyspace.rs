@@ -442,7 +442,7 @@ pub trait Keyspace: Parts {
     /// estimate.
     fn len(&self, db: u8) -> usize;
 
-    /// The keys of a database from a position on, in its order.
+    /// The keys of a database from a position on, in its order. A position may have none.
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_>;
 
     /// A number that differs from call to call, for answers. What it leads to must not be written.

@@ -96,6 +96,11 @@ pub enum Spared {
     Keys(Claim),
 }
 
+impl Spared {
+    /// All of them.
+    pub const ALL: Spared = Spared::After(0);
+}
+
 /// An entry that names the locked keys, so that all others expire.
 pub const SPARED_KEYS: Feature = Feature { what: "expiry beside locked keys", needs: Level(4) };
 

@@ -15,6 +15,8 @@ pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
 
 /// How many keys one SCAN looks at, whatever COUNT it asks for, so that no scan holds up the shard.
 pub(crate) const SCAN_COUNT_MAX: u32 = 16_384;
+/// How many positions without a key it passes. Each stands for an expired key, or for several deleted ones.
+const SCAN_VACANT_MAX: usize = 1024;
 
 /// Some keys from a cursor on; after the last one the next cursor is `then`.
 pub(crate) fn scan(
@@ -41,17 +43,18 @@ pub(crate) fn scan_range(
     let pattern = pattern.filter(|pattern| pattern != b"*");
     let is_of_kind = |key| kind.is_none_or(|kind| crate::base::args::is(kind, type_name(keys.peek(db, key))));
     let mut left = count.clamp(1, SCAN_COUNT_MAX) as usize;
-    let mut next = None;
+    let (mut next, mut vacant) = (None, 0);
     let mut found = Array::new(keys.limits());
+    let vacant_max = if found.limits == Limits::RELEASED { usize::MAX } else { SCAN_VACANT_MAX };
     for (position, keys) in keys
         .walk(db, Position::from_cursor(cursors.start))
         .take_while(|(position, _)| position.cursor() < cursors.end)
     {
-        if left == 0 {
+        if left == 0 || vacant == vacant_max {
             next = Some(position.cursor());
             break;
         }
-        left = left.saturating_sub(keys.len().max(1));
+        (left, vacant) = (left.saturating_sub(keys.len().max(1)), vacant + usize::from(keys.is_empty()));
         for key in keys {
             if pattern.is_none_or(|pattern| glob::matches(pattern, key)) && is_of_kind(key) {
                 found.push(key);

@@ -8,7 +8,7 @@ use node::app::rounds::{RoundBundle, Shares};
 use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
-use redis::cross_group::{Reach, Step, StepAction, look_at_loans};
+use redis::cross_group::{Reach, Spared, Step, StepAction, look_at_loans};
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
 use redis::{Command, Limits};
@@ -430,7 +430,7 @@ impl Kv {
         if self.due_eviction().is_some() || self.lacks_counters() {
             0
         } else {
-            self.lapse_ms().min(self.databases.first_field_ms)
+            self.lapse_ms().min(self.databases.first_field.ms)
         }
     }
 
@@ -472,7 +472,7 @@ impl Kv {
                 })
             })
             .or_else(|| {
-                let bundle = Bundle::logged(request).filter(|_| self.databases.first_field_ms <= unix_ms)?;
+                let bundle = Bundle::logged(request).filter(|_| self.databases.first_field.ms <= unix_ms)?;
                 pieces(bundle, &(0..snapshot::PARTITIONS))
                     .find_map(|(_, piece)| self.choose_pruning(piece, unix_ms))
             })
@@ -579,17 +579,22 @@ impl Kv {
 
     /// Reads what applying a command will read.
     pub(super) fn look_at(&self, command: &Command<'_>, level: Level) {
+        self.look_at_sparing(command, level, None);
+    }
+
+    /// The same for a command that leaves some expired keys.
+    pub(super) fn look_at_sparing(&self, command: &Command<'_>, level: Level, spared: Option<&Spared>) {
         match command {
-            Command::Time { ms } => self.look_at_due(*ms, None, None),
-            Command::Expire { ms, range } => self.look_at_due(*ms, None, Some(range)),
+            Command::Time { ms } => self.look_at_due(*ms, spared, None),
+            Command::Expire { ms, range } => self.look_at_due(*ms, spared, Some(range)),
             Command::Prune { ms, .. } => {
-                self.look_at_due(*ms, None, None);
-                self.first_field_deadline_ms();
+                self.look_at_due(*ms, spared, None);
+                self.find_first_field();
                 self.limits.set(Limits::RELEASED);
                 redis::rehearse(self, command);
             }
             Command::Evict { ms, keys, .. } => {
-                self.look_at_due(*ms, None, None);
+                self.look_at_due(*ms, spared, None);
                 for (db, key) in keys.in_databases() {
                     self.stored(self.databases.position(db, key), key);
                 }

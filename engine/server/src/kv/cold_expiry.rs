@@ -3,6 +3,8 @@
 //!
 //! It follows the deadlines, which name keys all over the files. Once that has cost as much as a scan of all keys, it scans: it
 //! takes the keys in their own order. The deadlines then find little left. So a backlog costs at most about two scans.
+//!
+//! An entry that evicts keys or prunes hashes spares all expired keys meanwhile.
 
 use std::ops::Range;
 
@@ -26,9 +28,25 @@ pub(super) struct ColdExpiry {
     spent_steps: usize,
     /// Where the scan goes on, if one is under way.
     scan: Option<Position>,
-    /// The loads of blocks in a row after which a choice came no further, and the shard's count of loads at the last choice.
+    patience: Patience,
+}
+
+/// Counts the loads of blocks in a row after which a choice came no further. The cache may be too small to keep what it needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Patience {
     rounds: u32,
+    /// The shard's count of loads at the last choice.
     loads: u64,
+}
+
+impl Patience {
+    /// Notes a choice. True: it has waited for enough loads, and its entry is to go without its blocks.
+    pub(super) fn runs_out(&mut self, loads: u64, is_stuck: bool) -> bool {
+        let has_loaded = std::mem::replace(&mut self.loads, loads) != loads;
+        self.rounds =
+            if is_stuck && self.rounds <= ROUNDS_MAX { self.rounds + u32::from(has_loaded) } else { 0 };
+        self.rounds > ROUNDS_MAX
+    }
 }
 
 impl Kv {
@@ -58,6 +76,15 @@ impl Kv {
         entry
     }
 
+    /// Whether an entry is to spare all expired keys, because it would wait for their blocks besides its own work.
+    #[inline]
+    pub(super) fn defers_expiry(&self, entry: &[u8]) -> bool {
+        let is_due = |ms: u64| self.databases.first_due.deadline_ms() <= ms.max(self.databases.now_ms);
+        self.has_cold_expiry()
+            && matches!(Command::decode(entry), Ok(Command::Evict { ms, .. } | Command::Prune { ms, .. }) if is_due(ms))
+            && !runtime::mutant!("expiry.joins_evictions")
+    }
+
     /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
     pub(super) fn choose_cold_expiry(&self, ms: u64) -> Option<Vec<u8>> {
         let now_ms = ms.max(self.databases.now_ms);
@@ -77,10 +104,7 @@ impl Kv {
                 self.databases.first_due..end
             }
         };
-        let has_loaded = std::mem::replace(&mut state.loads, self.store.loads()) != state.loads;
-        state.rounds = if range.is_empty() { state.rounds + u32::from(has_loaded) } else { 0 };
-        // The cache may be too small to keep the blocks of one key.
-        let is_starved = state.rounds > ROUNDS_MAX;
+        let is_starved = state.patience.runs_out(self.store.loads(), range.is_empty());
         self.group.cold_expiry.set(if is_starved { ColdExpiry::default() } else { state });
         match range {
             _ if is_starved => Some(Command::Time { ms }.to_vec()),

@@ -18,6 +18,7 @@ use super::drawing::Counters;
 use super::hash::Position;
 use super::ledger::Ledger;
 use super::moving::Moves;
+use super::pruning::FirstField;
 use super::stages::Stages;
 use node::compat::RestoreError;
 
@@ -109,9 +110,9 @@ pub(super) fn save_head(counts: &Counts, databases: &Databases) -> Vec<u8> {
         head.extend([DATABASES_TYPE, HAS_STAGES]);
         pack::put(&mut head, &databases.stages.encode());
     }
-    if databases.first_field_ms < u64::MAX && !runtime::mutant!("fields.bound_not_saved") {
+    if databases.first_field.ms < u64::MAX && !runtime::mutant!("fields.bound_not_saved") {
         head.extend([DATABASES_TYPE, HAS_FIELD_DEADLINES]);
-        pack::put_number(&mut head, databases.first_field_ms);
+        pack::put_number(&mut head, databases.first_field.ms);
     }
     if !databases.scripts.is_unused() {
         head.extend([DATABASES_TYPE, HAS_SCRIPTS]);
@@ -150,7 +151,8 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
     let moves = section(rest, HAS_MOVES, |rest| Moves::decode(rest.next()?))?;
     let ledger = section(rest, HAS_LEDGER, |rest| Ledger::decode(rest.next()?))?.unwrap_or_default();
     let stages = section(rest, HAS_STAGES, |rest| Stages::decode(rest.next()?))?.unwrap_or_default();
-    let first_field_ms = section(rest, HAS_FIELD_DEADLINES, Pack::number)?.unwrap_or(u64::MAX);
+    let first_field =
+        section(rest, HAS_FIELD_DEADLINES, Pack::number)?.map_or(FirstField::NONE, FirstField::at);
     let scripts = section(rest, HAS_SCRIPTS, |rest| StoredScripts::decode(rest.next()?))?.unwrap_or_default();
     let ahead_ms = section(rest, IS_AHEAD, Pack::number)?.unwrap_or(0);
     let more = section(rest, HAS_MORE, |rest| {
@@ -165,7 +167,7 @@ pub(super) fn restore_head(bytes: &[u8]) -> Result<(Counts, Databases), RestoreE
             moves,
             ledger,
             stages,
-            first_field_ms,
+            first_field,
             scripts,
             ahead_ms,
             drawn,
@@ -211,8 +213,7 @@ pub(super) struct Databases {
     pub(super) ahead_ms: u64,
     /// A lower bound of all deadlines.
     pub(super) first_due: Position,
-    /// A lower bound of the deadlines of all fields. `u64::MAX`: no field has one.
-    pub(super) first_field_ms: u64,
+    pub(super) first_field: FirstField,
     /// The highest number that was [drawn](redis::Keyspace::draw).
     pub(super) drawn: u64,
     /// `None`: the group has applied no bundle.
@@ -240,7 +241,7 @@ impl Default for Databases {
             now_ms: 0,
             ahead_ms: 0,
             first_due: Position::END,
-            first_field_ms: u64::MAX,
+            first_field: FirstField::NONE,
             drawn: 0,
             counters: None,
             libraries: Rc::default(),
@@ -261,7 +262,7 @@ pub(super) struct Excerpt {
     now_ms: u64,
     ahead_ms: u64,
     first_due: Position,
-    first_field_ms: u64,
+    first_field: FirstField,
     drawn: u64,
     counters: Option<Counters>,
     spaces: [u16; COUNT],
@@ -269,26 +270,18 @@ pub(super) struct Excerpt {
 
 impl Databases {
     pub(super) fn excerpt(&self) -> Excerpt {
-        let Databases { now_ms, ahead_ms, first_due, first_field_ms, drawn, spaces, .. } = *self;
-        Excerpt {
-            now_ms,
-            ahead_ms,
-            first_due,
-            first_field_ms,
-            drawn,
-            spaces,
-            counters: self.counters.clone(),
-        }
+        let Databases { now_ms, ahead_ms, first_due, first_field, drawn, spaces, .. } = *self;
+        Excerpt { now_ms, ahead_ms, first_due, first_field, drawn, spaces, counters: self.counters.clone() }
     }
 
     pub(super) fn of_excerpt(
-        Excerpt { now_ms, ahead_ms, first_due, first_field_ms, drawn, spaces, counters }: Excerpt,
+        Excerpt { now_ms, ahead_ms, first_due, first_field, drawn, spaces, counters }: Excerpt,
     ) -> Databases {
         Databases {
             now_ms,
             ahead_ms,
             first_due,
-            first_field_ms,
+            first_field,
             drawn,
             spaces,
             counters,
@@ -304,8 +297,8 @@ impl Databases {
         if runtime::mutant!("round.joins_at_last_time") {
             self.now_ms = other.now_ms;
         }
-        (self.first_field_ms, self.drawn) =
-            (self.first_field_ms.min(other.first_field_ms), self.drawn.max(other.drawn));
+        (self.first_field, self.drawn) =
+            (self.first_field.min(other.first_field), self.drawn.max(other.drawn));
         if let Some((own, other)) = self.counters.as_mut().zip(other.counters.as_ref()) {
             own.0[partitions.clone()].copy_from_slice(&other.0[partitions]);
         }
@@ -345,7 +338,7 @@ impl Databases {
 
     /// Whether any value may [own](super::parts::Owned) entries of the store.
     pub(super) fn may_have_owners(&self) -> bool {
-        self.drawn > 0 || self.first_field_ms < u64::MAX
+        self.drawn > 0 || self.first_field.ms < u64::MAX
     }
 
     /// Records the position of a new deadline.
@@ -356,7 +349,7 @@ impl Databases {
     /// Resets the spaces and the first deadline after all keys were deleted.
     pub(super) fn clear(&mut self) {
         Self { first_due: self.first_due, spaces: self.spaces, dropped: self.dropped, .. } = Self::default();
-        self.first_field_ms = u64::MAX;
+        self.first_field = FirstField::NONE;
         self.moves.iter_mut().for_each(Moves::clear);
     }
 

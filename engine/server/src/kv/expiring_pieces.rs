@@ -87,7 +87,6 @@ impl Kv {
         runtime::mark!("bundle.expires");
         let mut is_deadline_left = true;
         for (key, (weight, owned)) in found.unwrap_or_else(|| self.expired_at(position, now_ms)) {
-            self.statistics.expired_total += 1;
             is_deadline_left &= weight.expires.map(u64::from) != Some(at_ms);
             self.unlink_weighed(db, position, &key, (weight, owned));
             // Another worker may have the parts.

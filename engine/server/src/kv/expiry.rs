@@ -39,6 +39,11 @@ impl Expired {
     }
 }
 
+/// The latest deadline that an entry removes at the time `now_ms`.
+fn removed_until_ms(now_ms: u64, spared: Option<&Spared>) -> u64 {
+    if let Some(Spared::After(ms)) = spared { now_ms.min(*ms) } else { now_ms }
+}
+
 /// What a scan for keys to free does about a block that is not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ColdBlocks {
@@ -100,7 +105,7 @@ impl Kv {
 
     /// A time before which no key or field expires that `request` reads. It is exact up to `horizon_ms` for named, resident keys.
     pub(super) fn holds_until_ms(&self, request: &[u8], horizon_ms: u64) -> u64 {
-        let first_ms = self.databases.first_due.deadline_ms().min(self.databases.first_field_ms);
+        let first_ms = self.databases.first_due.deadline_ms().min(self.databases.first_field.ms);
         if first_ms > horizon_ms {
             return first_ms;
         }
@@ -230,13 +235,13 @@ impl Kv {
 
     /// Reads what [`remove_due`](Self::remove_due) will read at that time.
     pub(super) fn look_at_due(&self, now_ms: u64, spared: Option<&Spared>, range: Option<&Range<Position>>) {
-        self.due(now_ms.max(self.databases.now_ms), spared, range);
+        self.due(removed_until_ms(now_ms.max(self.databases.now_ms), spared), spared, range);
     }
 
     /// Removes some expired keys, and the stages that have lapsed.
     pub(super) fn remove_due(&mut self, range: Option<&Range<Position>>) {
         let now_ms = self.databases.now_ms;
-        let until_ms = if let Some(Spared::After(ms)) = self.group.spared { ms.min(now_ms) } else { now_ms };
+        let until_ms = removed_until_ms(now_ms, self.group.spared.as_ref());
         let (expired, next) = self.due(until_ms, self.group.spared.as_ref(), range);
         if let Some(next) = next {
             self.databases.first_due = next;
@@ -253,7 +258,6 @@ impl Kv {
         for Expired { deadline, position, db, keys } in expired {
             // The deadline of an older value may name the same keys again.
             let keys = if removed.insert(position) { keys } else { Vec::new() };
-            self.statistics.expired_total += keys.len() as u64;
             for (key, (weight, owned)) in keys {
                 let db = db.expect("its keys were found");
                 self.unlink_weighed(db, position, &key, (weight, owned));

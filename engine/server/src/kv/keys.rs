@@ -319,23 +319,7 @@ impl Keyspace for Kv {
     }
 
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
-        let slots = self.visible_slots();
-        let (from, end) = (from.max(Position::slot_start(slots.start)), Position::slot_start(slots.end));
-        if from >= end {
-            return Box::new(std::iter::empty());
-        }
-        let space = self.databases.space(db);
-        let mut found = self.all_from(from.within(space)).peekable();
-        Box::new(std::iter::from_fn(move || {
-            let position = found.peek().map(|next| next.0).filter(|next| *next < end.within(space))?;
-            let mut keys = KeysAt::new();
-            while let Some((_, key, expires)) = found.next_if(|next| next.0 == position) {
-                if self.databases.is_alive(expires) {
-                    keys.push(key);
-                }
-            }
-            Some((position.in_order(), keys))
-        }))
+        self.walk_database(db, from)
     }
 
     fn random(&self) -> u64 {
@@ -434,6 +418,7 @@ impl Kv {
 
     /// Reports the removal of an expired key. Watches are left alone, as they know the key's deadline.
     pub(super) fn has_expired(&mut self, db: u8, key: &[u8]) {
+        self.statistics.expired_total += 1;
         self.databases.queues.touch(db, key);
         self.note_for_export(db, key);
         self.notices.extend(self.tuning.tells_changes.then(|| Notice::Changed(key.to_vec(), None)));

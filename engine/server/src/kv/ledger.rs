@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use redis::cross_group::Spared;
 use redis::cross_group::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
 use redis::cross_group::{Change, Claim, Step, StepAction, TransactionId, put_parts};
 use redis::notice::{Event, Notice, Place};
@@ -283,18 +282,9 @@ impl Kv {
     /// Reads what applying a step will read.
     pub(super) fn look_at_step(&self, step: &Step<'_>, level: Level) {
         match (&step.action, self.databases.ledger.records.get(&step.id)) {
-            (StepAction::Bounded { command, spared }, _) => {
-                let Ok(command) = Command::decode(command) else { return };
-                self.look_at(&command, level);
-                match (command, spared) {
-                    (_, Spared::After(_)) => {}
-                    (Command::Expire { ms, range }, _) => self.look_at_due(ms, Some(spared), Some(&range)),
-                    (Command::Time { ms } | Command::Prune { ms, .. } | Command::Evict { ms, .. }, _) => {
-                        self.look_at_due(ms, Some(spared), None)
-                    }
-                    _ => {}
-                }
-            }
+            (StepAction::Bounded { command, spared }, _) => Command::decode(command)
+                .iter()
+                .for_each(|command| self.look_at_sparing(command, level, Some(spared))),
             (StepAction::Move { bytes, .. }, _) => {
                 if let Some(Move::Fill { records, .. }) = Move::decode(bytes) {
                     self.look_at_records(records);

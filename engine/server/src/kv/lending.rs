@@ -25,6 +25,7 @@ impl Kv {
                 }
                 Grant { id: step.id, number, time_ms, ahead_ms: self.databases.ahead_ms, until_ms }.put(out);
                 self.eviction.usages(|usages| usages.last = None);
+                self.limits.set(self.tuning.limits);
                 lend(self, needs, time_ms, out);
             }
             StepAction::Move { bytes, .. } => match Move::decode(bytes) {

@@ -1,6 +1,6 @@
 //! [`Kv`]: the state of one group, and how a decoded command runs on it.
 
-use super::cold_expiry::ColdExpiry;
+use super::cold_expiry::{ColdExpiry, Patience};
 use super::counting::Counting;
 use super::counts::Counts;
 use super::databases::Databases;
@@ -79,6 +79,8 @@ pub(super) struct OfGroup {
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
     pub(super) cold_expiry: Cell<ColdExpiry>,
+    /// How long its leader has waited for the blocks of hashes to prune.
+    pub(super) cold_pruning: Cell<Patience>,
     pub(super) round: RefCell<Round>,
     /// Its node could apply bundles on several shards.
     pub(super) expects_rounds: bool,
@@ -189,6 +191,8 @@ impl Kv {
                 is_known
             }
             Command::Prune { .. } => {
+                // The blocks up to the first entry are loaded, and those behind the pruned ones may be missing.
+                self.raise_first_field();
                 let is_known = redis::execute(self, command, out);
                 self.raise_first_field();
                 is_known

@@ -37,6 +37,7 @@ mod stages;
 #[cfg(test)]
 pub(crate) mod tests;
 mod usage;
+mod walking;
 mod watches;
 
 /// Deprecated: the machine keeps its keys in an ordered map.

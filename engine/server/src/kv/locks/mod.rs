@@ -278,14 +278,18 @@ impl Kv {
             && (self.group.has_only_spared || self.spared_keys().is_none())
     }
 
-    /// An entry of the leader, in a form that removes no locked key.
+    /// An entry of the leader, in a form that removes no locked key, and no expired key that may be cold.
     pub(super) fn bounded(&self, entry: Vec<u8>) -> Vec<u8> {
-        let Some(bound_ms) = self.locked_since_ms() else { return entry };
+        let beside_locks = |since_ms| self.spared_keys().map_or(Spared::After(since_ms), Spared::Keys);
+        let (since_ms, defers) = (self.locked_since_ms(), self.defers_expiry(&entry));
+        let Some(spared) = defers.then_some(Spared::ALL).or_else(|| since_ms.map(beside_locks)) else {
+            return entry;
+        };
         let holders = &self.group.locking.borrow().table.holders;
         let is_free = |named: &&[u8]| {
             let numbers = named.split_first().map(|(db, key)| lock_number(*db, key)).into_iter().collect();
             let claim = Claim { numbers, ..Claim::default() };
-            !holders.values().any(|holder| holder.claim.excludes(&claim))
+            since_ms.is_none() || !holders.values().any(|holder| holder.claim.excludes(&claim))
         };
         let free: Vec<&[u8]>;
         let Ok(mut command) = Command::decode(&entry) else { return entry };
@@ -297,8 +301,7 @@ impl Kv {
             }
             _ => return entry.clone(),
         }
-        runtime::mark!("locks.removal_bounded");
-        let spared = self.spared_keys().map_or(Spared::After(bound_ms), Spared::Keys);
+        runtime::mark!("locks.removal_bounded", since_ms.is_some());
         Step::new(TransactionId::default(), StepAction::Bounded { spared, command: &command.to_vec() })
             .to_vec()
     }

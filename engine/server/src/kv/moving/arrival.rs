@@ -16,6 +16,7 @@ use crate::kv::expiry::ColdBlocks;
 use crate::kv::hash::Position;
 use crate::kv::ledger::State;
 use crate::kv::machine::Kv;
+use crate::kv::pruning::FirstField;
 
 /// The keys of one attempt to move some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -274,7 +275,7 @@ impl Kv {
             self.group.watches.get_mut().adopt(&watches, shift_ms);
         }
         self.databases.note_due(arrival.first_due);
-        self.databases.first_field_ms = self.databases.first_field_ms.min(arrival.first_field_ms);
+        self.databases.first_field = self.databases.first_field.min(FirstField::at(arrival.first_field_ms));
         self.databases.drawn = self.databases.drawn.max(drawn);
     }
 }
