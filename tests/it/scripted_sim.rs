@@ -1189,3 +1189,23 @@ fn a_mass_expiry_goes_on_under_steady_requests() {
 fn a_mass_expiry_outlasts_its_leader() {
     on_many_seeds(cold_scripts::a_mass_expiry_outlasts_its_leader);
 }
+
+#[test]
+fn evictions_wait_for_no_expired_key() {
+    on_many_seeds(cold_scripts::evictions_wait_for_no_expired_key);
+}
+
+#[test]
+fn a_mass_expiry_goes_on_under_steady_evictions() {
+    on_many_seeds(cold_scripts::a_mass_expiry_goes_on_under_steady_evictions);
+}
+
+#[test]
+fn a_compaction_of_deleted_keys_is_cancelled() {
+    on_many_seeds(compaction_scripts::a_compaction_of_deleted_keys_is_cancelled);
+}
+
+#[test]
+fn commands_with_many_keys_do_not_load_too_far_ahead() {
+    on_many_seeds(cold_scripts::commands_with_many_keys_do_not_load_too_far_ahead);
+}

@@ -38,8 +38,14 @@ fn loaded(script: &mut Script) -> u64 {
 
 /// The size of all keys, as a machine knows it.
 fn dataset_bytes(script: &mut Script, machine: usize) -> u64 {
-    let info = script.ask_at_once(machine, "INFO memory").and_then(|info| info.text()).unwrap_or_default();
-    info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok()).unwrap_or(0)
+    info_number(script, machine, "used_memory_dataset")
+}
+
+/// A field of a machine's INFO, in the sections that need no key.
+fn info_number(script: &mut Script, machine: usize, field: &str) -> u64 {
+    let info =
+        script.ask_at_once(machine, "INFO memory stats").and_then(|info| info.text()).unwrap_or_default();
+    info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()).unwrap_or(0)
 }
 
 /// While a read waits for the disk, other clients read and write. The later commands of its own connection wait.
@@ -473,16 +479,47 @@ pub fn pages_that_the_system_takes_back_are_loaded_aside(mut random: Rng, trace:
     script.end();
 }
 
-/// The keys that a machine has removed as expired since its start.
-fn expired(script: &mut Script, machine: usize) -> u64 {
-    let info = script.ask_at_once(machine, "INFO stats").and_then(|info| info.text()).unwrap_or_default();
-    info.lines().find_map(|line| line.strip_prefix("expired_keys:")?.parse().ok()).unwrap_or(0)
+/// A pipeline deletes many cold keys with each command. It loads few blocks for each key, although the cache holds those of three commands only.
+pub fn commands_with_many_keys_do_not_load_too_far_ahead(mut random: Rng, trace: Trace) {
+    const KEYS: u64 = 1200;
+    let (mut script, _, value) = with_cold_keys_and(&mut random, trace, |profile| {
+        (profile.mapped_bytes_max, profile.groups) = (3_000_000, 1);
+    });
+    for some in 0..KEYS / 100 {
+        write_all(
+            &mut script,
+            &Vec::from_iter((0..100).map(|key| format!("SET d{} {value}", 100 * some + key))),
+        );
+    }
+    script.save(0);
+    script.pass(5000 * MS);
+    let delete =
+        |some| format!("DEL{}", String::from_iter((0..20).map(|key| format!(" d{}", 20 * some + key))));
+    let (before, replies) =
+        (loaded(&mut script), script.pipeline(0, &Vec::from_iter((0..KEYS / 20).map(delete))));
+    script.claim(
+        replies.iter().all(|reply| *reply == Value::Integer(20)),
+        &format!("the deletes give {replies:?}"),
+    );
+    let blocks = loaded(&mut script) - before;
+    script.claim(blocks < 3 * KEYS, &format!("{blocks} blocks were loaded"));
+    script.end();
 }
 
-/// Keys on the disk expire while the disk hangs. Other requests go on, and see none of them afterwards.
+/// The keys that a machine has removed as expired since its start.
+fn expired(script: &mut Script, machine: usize) -> u64 {
+    info_number(script, machine, "expired_keys")
+}
+
+/// Keys and fields on the disk expire while the disk hangs. Other requests go on, and see none of them afterwards.
 pub fn cold_keys_expire_beside_other_requests(mut random: Rng, trace: Trace) {
-    let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 1);
-    write_all(&mut script, &Vec::from_iter((0..10).map(|key| format!("PEXPIRE k{key} 4000"))));
+    let (mut script, nodes, value) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 1);
+    write_all(
+        &mut script,
+        &Vec::from_iter((0..10).map(|key| format!("HSET h{key} f 1 stays {}", &value[..2000]))),
+    );
+    let expire = |key| [format!("PEXPIRE k{key} 4000"), format!("HPEXPIRE h{key} 4000 FIELDS 1 f")];
+    write_all(&mut script, &Vec::from_iter((0..10).flat_map(expire)));
     let due_us = script.now_us() + 4000 * MS;
     script.save(0);
     script.pass(2000 * MS);
@@ -498,6 +535,8 @@ pub fn cold_keys_expire_beside_other_requests(mut random: Rng, trace: Trace) {
     script.claim(replies.first() == Some(&Value::Integer(1)), &format!("the keys give {replies:?}"));
     let count = expired(&mut script, 0);
     script.claim(count == 10, &format!("{count} keys have expired"));
+    let count = info_number(&mut script, 0, "expired_subkeys");
+    script.claim(count == 10, &format!("{count} fields have expired"));
     script.end();
 }
 
@@ -505,6 +544,15 @@ const EXPIRING_KEYS: u64 = 8000;
 
 /// A cluster whose cache holds a fifth of its keys, at the moment when those expire. Every hundredth key stays, and so does a hash.
 fn at_a_mass_expiry(random: &mut Rng, trace: Trace) -> (Script, usize) {
+    let (mut script, nodes) = before_a_mass_expiry(random, trace);
+    while script.pipeline(0, &["EXISTS k1".to_owned()]) == [Value::Integer(1)] {
+        script.pass(300);
+    }
+    (script, nodes)
+}
+
+/// The same 300 ms earlier.
+fn before_a_mass_expiry(random: &mut Rng, trace: Trace) -> (Script, usize) {
     let (mut script, nodes) = on_files(random, trace, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
         profile.mapped_bytes_max = 1_000_000;
@@ -529,9 +577,6 @@ fn at_a_mass_expiry(random: &mut Rng, trace: Trace) -> (Script, usize) {
     );
     // The expiry takes a few milliseconds, and the clocks differ by more.
     script.pass((at * 1000 - 300 - script.wall_ms()).cast_unsigned() * MS);
-    while script.pipeline(0, &["EXISTS k1".to_owned()]) == [Value::Integer(1)] {
-        script.pass(300);
-    }
     (script, nodes)
 }
 
@@ -566,6 +611,39 @@ pub fn a_mass_expiry_goes_on_under_steady_requests(mut random: Rng, trace: Trace
         let has_gone_on = matches!(counts, (Some(Value::Integer(first)), Some(Value::Integer(last))) if *last < (first - 1000).max(100));
         script.claim(has_gone_on, &format!("before and after {line} there are {counts:?} keys"));
     }
+    script.end();
+}
+
+/// Evictions begin together with a mass expiry, and then the disk hangs. A read that needs no block is answered at once.
+pub fn evictions_wait_for_no_expired_key(mut random: Rng, trace: Trace) {
+    let (mut script, _) = before_a_mass_expiry(&mut random, trace);
+    let thaws_us = script.now_us() + 600 * MS;
+    script.disk(0).freeze_reads_until(thaws_us);
+    script.ask_at_once(0, "CONFIG SET maxmemory 200k maxmemory-policy volatile-random");
+    script.pass(thaws_us + 200 - script.now_us());
+    script.disk(0).freeze_reads_until(script.now_us() + 100 * MS);
+    claim_at_once(&mut script, 0, "GET absent");
+    script.pass(10_000 * MS);
+    let count = expired(&mut script, 0);
+    script.claim(count == EXPIRING_KEYS / 100 * 99 + 1, &format!("{count} keys have expired"));
+    claim_lasting_keys(&mut script, 0);
+    script.end();
+}
+
+/// A long pipeline of writes keeps a cache at its `maxmemory`, so that an eviction is always due. The expiry goes on meanwhile.
+pub fn a_mass_expiry_goes_on_under_steady_evictions(mut random: Rng, trace: Trace) {
+    let (mut script, _) = before_a_mass_expiry(&mut random, trace);
+    let bytes_max = dataset_bytes(&mut script, 0) - 50_000;
+    script.ask_at_once(0, &format!("CONFIG SET maxmemory {bytes_max} maxmemory-policy allkeys-random"));
+    while script.pipeline(0, &["EXISTS k1 k2 k3".to_owned()]) != [Value::Integer(0)] {
+        script.pass(300);
+    }
+    runtime::probe::take_marks();
+    script.pipeline(0, &Vec::from_iter((0..40_000).map(|key| format!("SET new{key} {}", "x".repeat(100)))));
+    script.claim(
+        runtime::probe::take_marks().contains_key("expiry.scans"),
+        "no scan for expired keys has begun",
+    );
     script.end();
 }
 

@@ -75,6 +75,43 @@ pub fn compactions_outlast_power_cuts(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Nearly all keys are deleted while a compaction copies them at the pace for a busy node. Their room is back before that would have ended.
+pub fn a_compaction_of_deleted_keys_is_cancelled(mut random: Rng, trace: Trace) {
+    const MIB: u64 = 1 << 20;
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        (profile.snapshot_after_bytes, profile.unsaved_bytes_max) = (MIB, 8 * MIB);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, u64::MAX);
+    });
+    let delete = |keys: std::ops::Range<usize>| {
+        [format!("DEL{}", String::from_iter(keys.map(|key| format!(" k{key}"))))]
+    };
+    let debt_and_files = |script: &mut Script| {
+        script.ask_at_once(0, "GET awake");
+        script.pass(10 * MS);
+        let metrics = script.world.machines[0].running().expect("it runs").metrics(0);
+        (metrics.compaction_debt_bytes.get(), metrics.files_plain_bytes.get())
+    };
+    for some in 0..KEYS / 10 {
+        write_all(
+            &mut script,
+            &Vec::from_iter((0..10).map(|key| format!("SET k{} {}", 10 * some + key, "x".repeat(60_000)))),
+        );
+    }
+    script.save(0);
+    script.pass(10_000 * MS);
+    write_all(&mut script, &delete(0..KEYS / 4));
+    script.wait("a compaction of all runs", |script| debt_and_files(script).0 > 16 * MIB);
+    write_all(&mut script, &delete(KEYS / 4..KEYS - 5));
+    script.save(0);
+    let began_us = script.now_us();
+    script.wait("the room", |script| debt_and_files(script).1 < MIB);
+    let took_us = script.now_us() - began_us;
+    script.claim(took_us < 2000 * MS, &format!("the room is back after {took_us} us"));
+    script.wait_holds(0, &format!("k{}", KEYS - 1), Some(&"x".repeat(60_000)));
+    script.end();
+}
+
 pub(super) fn claim_at_once(script: &mut Script, machine: usize, line: &str) {
     let began_us = script.now_us();
     let (reply, took_us) = (script.ask_at_once(machine, line), script.now_us() - began_us);
