@@ -71,6 +71,8 @@ fn a_database_becomes_the_first_node_of_a_cluster() {
     let second = node(2, dir.path(), &[]).peer(2, two).join(&one.to_string()).start(Map::machine).unwrap();
     wait(second.caught_up(PATIENCE)).unwrap();
     assert_eq!(balances(&make_leader(&second).map().unwrap().snapshot().wait().unwrap()), Ok(vec![-2, 2]));
+    // The directory knows of its peer once that has become active, which follows its catching up.
+    until(|| dir.path().join("node-1/peers").exists());
     drop((first, second));
     assert_says(open(), "cluster of several");
 }
