@@ -171,7 +171,7 @@ impl Store {
         );
         let sought = Sought::new(&self.hashes, key);
         self.memtable.set(&sought, Some(value), |before| look(Ok(before))).unwrap_or_else(|| {
-            let (item, seen) = self.new_item(&sought, Some(value), &look);
+            let (item, seen) = self.new_item(&sought, Some(value), None, &look);
             self.memtable.insert(sought.spot, item);
             seen
         })
@@ -182,6 +182,7 @@ impl Store {
         &mut self,
         sought: &Sought<'_>,
         value: Option<Parts<'_>>,
+        known_bytes: Option<u64>,
         look: impl Fn(Seen<'_>) -> R,
     ) -> (Item, R) {
         let look = |before: Seen<'_>| {
@@ -205,17 +206,26 @@ impl Store {
         };
         // Without a look the filters have said that the key is there.
         let guessed = |(head, rest): Parts<'_>| item_bytes(sought.key, rest) + head.len() as u64;
-        self.hidden_bytes +=
-            hidden.unwrap_or_else(|| value.map_or_else(|| self.rows.usual_item_bytes(), guessed));
+        self.hidden_bytes += hidden
+            .or(known_bytes)
+            .unwrap_or_else(|| value.map_or_else(|| self.rows.usual_item_bytes(), guessed));
         item.set_covers();
         (item, seen)
     }
 
     /// Deletes a key, if it is there, and never waits for the disk.
+    #[inline]
     pub fn delete(&mut self, key: &[u8]) {
+        self.delete_sized(key, None);
+    }
+
+    /// The same for a caller that may know about how many bytes the item has. They count as dead if its block is not resident.
+    pub fn delete_sized(&mut self, key: &[u8], known_bytes: Option<u64>) {
         let sought = Sought::new(&self.hashes, key);
-        let mut item =
-            self.memtable.remove(&sought).unwrap_or_else(|| self.new_item(&sought, None, |_| ()).0);
+        let mut item = self
+            .memtable
+            .remove(&sought)
+            .unwrap_or_else(|| self.new_item(&sought, None, known_bytes, |_| ()).0);
         // Without a tombstone the same command could miss a block that its look ahead did not need.
         let is_needed = item.covers() || self.rows.peek_at_files(key).is_err();
         if is_needed && !runtime::mutant!("store.delete_leaves_no_tombstone") {

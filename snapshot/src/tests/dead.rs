@@ -102,3 +102,12 @@ fn dead_bytes_count_for_an_eighth_of_a_compactions_pace() {
     assert_about(paced_bytes(1), 1000 * u64::from(KEYS));
     assert_about(paced_bytes(KEYS - 1), 1000 * u64::from(KEYS) / 8);
 }
+
+#[test]
+fn a_key_that_is_not_in_memory_counts_with_the_size_that_its_caller_knows() {
+    let (mut group, _) = cold(&[KEYS], u64::MAX);
+    for _ in 0..2 {
+        (KEYS - 10..KEYS).for_each(|number| group.store.delete_sized(&key(number * 10), Some(5000)));
+        assert_eq!(group.store.hidden_bytes(), 50_000);
+    }
+}

@@ -86,7 +86,8 @@ impl Kv {
         }
         let of = position.to_saved();
         if let Some(before) = before {
-            self.store.delete(&map_key(Position::deadline(before.get(), position), &of));
+            let deadline = map_key(Position::deadline(before.get(), position), &of);
+            self.store.delete_sized(&deadline, Some(deadline.len() as u64));
         }
         if let Some(after) = after {
             let deadline = Position::deadline(after.get(), position);

@@ -485,7 +485,8 @@ impl Kv {
     ) {
         self.eviction.usages(|usages| usages.forget(position));
         let map_key = map_key(position, key);
-        self.store.delete(&map_key);
+        // The parts of a large value count when they are deleted.
+        self.store.delete_sized(&map_key, (owned.id == 0).then_some(before.bytes));
         self.set_owned(&map_key, owned, Owned::default());
         self.count(db, position, Change::Was(before), None);
     }
