@@ -971,6 +971,11 @@ fn writes_load_their_blocks_before_they_commit() {
 }
 
 #[test]
+fn a_transfer_waits_for_a_cold_replay() {
+    on_many_seeds(cold_scripts::a_transfer_waits_for_a_cold_replay);
+}
+
+#[test]
 fn warm_and_cold_writes_outlast_their_leader() {
     on_many_seeds(cold_scripts::warm_and_cold_writes_outlast_their_leader);
 }

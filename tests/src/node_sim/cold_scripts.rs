@@ -6,7 +6,7 @@ use testkit::client::Value;
 use super::compaction_scripts::{claim_at_once, on_files, write_all};
 use super::moving_scripts::bulk;
 use super::profile::Profile;
-use super::script::Script;
+use super::script::{GROUP, Script};
 use crate::core_sim::trace::Trace;
 
 const MS: u64 = 1000;
@@ -124,6 +124,38 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     script.claim(cold == Some(bulk(&format!("{old}yz"))), "cold writes have lost their order");
     let hot = script.ask_at_once(0, "GET hot");
     script.claim(hot == Some(bulk("123")), &format!("the warm writes leave {hot:?}"));
+    script.end();
+}
+
+/// A restarted node has few entries to apply, and their keys are on its slow disk. A transfer to it waits for that, and no client does.
+pub fn a_transfer_waits_for_a_cold_replay(mut random: Rng, trace: Trace) {
+    let (mut script, nodes, _) = with_cold_keys(&mut random, trace);
+    if nodes == 3 {
+        script.lead(1);
+        script.cut(&[0]);
+        script.restart(0);
+        script.put(1, "hot", "1");
+        (0..20).for_each(|key| script.until_done(1, &format!("APPEND k{key} x")));
+        script.pass(300 * MS);
+        let thaws_us = script.now_us() + 6000 * MS;
+        script.disk(0).freeze_reads_until(thaws_us);
+        script.heal();
+        let last = |script: &mut Script, machine: usize| {
+            script.world.machines[machine].running()?.raft(0, GROUP).map(|raft| raft.last())
+        };
+        script.wait("the entries", |script| last(script, 0) == last(script, 1));
+        script.pass(200 * MS);
+        script.begin_transfer(1, 0);
+        while script.now_us() < thaws_us - 200 * MS {
+            script.pass(100 * MS);
+            let leader = script.leader();
+            script.claim(leader != Some(0), "a node leads that has not applied its log");
+            claim_at_once(&mut script, 1, "GET hot");
+        }
+        script.pass(3000 * MS);
+        let leader = script.leader();
+        script.claim(leader == Some(0), "the transfer is forgotten");
+    }
     script.end();
 }
 

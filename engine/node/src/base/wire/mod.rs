@@ -133,7 +133,7 @@ pub(crate) struct Beat {
     pub(crate) boot: u64,
     /// No batch of the shard's log has been under way for half an election timeout: its disk answers.
     pub(crate) is_healthy: bool,
-    /// The shard should not be made to lead: it has much to apply since its start, its disk is full, or it is stopping.
+    /// The shard should not be made to lead: it is catching up, its disk is full, or it is stopping.
     pub(crate) is_unfit: bool,
     pub(crate) is_disk_full: bool,
     /// Some replica of its node does not keep up with its group.

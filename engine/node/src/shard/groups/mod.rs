@@ -606,9 +606,17 @@ impl Groups {
         self.preferences.are_outdated = true;
     }
 
-    /// Whether the shard has so much of its log to apply since its start that others should lead.
-    pub(super) fn has_large_backlog(&self) -> bool {
-        self.backlog.is_large()
+    /// Whether others should lead, because the shard has entries to apply first: a large backlog, or any at a replica that is behind.
+    pub(super) fn is_catching_up(&self, turn: &Turn) -> bool {
+        let table = &turn.directory.groups;
+        let is_applying = |replica: &Replica| {
+            replica.raft().applied_index() < replica.raft().last()
+                && !replica.has_stopped()
+                && table.is_behind(replica.group())
+                && !table.lacks_leader(turn.now, replica.group())
+                && !runtime::mutant!("leader.goes_to_replaying_node")
+        };
+        self.backlog.is_large() || !table.are_current() && self.iter().any(is_applying)
     }
 
     /// Finds the groups that full disks hold up.

@@ -37,12 +37,20 @@ struct Peer {
     lost: bool,
     /// It has asked not to be made a leader.
     is_unfit: bool,
+    is_behind: bool,
     is_disk_full: bool,
     setup_version: u32,
 }
 
-const UNKNOWN: Peer =
-    Peer { boot: 0, healthy_at: Time(0), lost: true, is_unfit: false, is_disk_full: false, setup_version: 0 };
+const UNKNOWN: Peer = Peer {
+    boot: 0,
+    healthy_at: Time(0),
+    lost: true,
+    is_unfit: false,
+    is_behind: false,
+    is_disk_full: false,
+    setup_version: 0,
+};
 
 impl Heartbeats {
     /// A peer is lost after `silence_max` without a healthy heartbeat.
@@ -65,7 +73,11 @@ impl Heartbeats {
             *peer = Peer { boot, healthy_at: now, lost: false, ..UNKNOWN };
             return false;
         }
-        std::mem::replace(&mut peer.boot, boot) != boot
+        let has_restarted = std::mem::replace(&mut peer.boot, boot) != boot;
+        if has_restarted {
+            (peer.is_unfit, peer.is_behind) = (true, true); // until its first heartbeat
+        }
+        has_restarted
     }
 
     /// Takes a heartbeat. True: the peer's node has restarted.
@@ -75,7 +87,8 @@ impl Heartbeats {
         if beat.is_healthy {
             (peer.healthy_at, peer.lost) = (now, false);
         }
-        (peer.is_unfit, peer.is_disk_full) = (beat.is_unfit, beat.is_disk_full);
+        (peer.is_unfit, peer.is_behind) = (beat.is_unfit, beat.is_behind);
+        peer.is_disk_full = beat.is_disk_full;
         peer.setup_version = beat.setup_version;
         let before = std::mem::replace(&mut peer.boot, beat.boot);
         before != 0 && before != beat.boot
@@ -97,6 +110,11 @@ impl Heartbeats {
     /// Whether the peer's last heartbeat asked not to make it a leader.
     pub(super) fn is_unfit(&self, link: usize) -> bool {
         self.peers.get(link).is_some_and(|peer| peer.is_unfit)
+    }
+
+    /// Whether it asked so while its node had not caught up.
+    pub(super) fn is_catching_up(&self, link: usize) -> bool {
+        self.peers.get(link).is_some_and(|peer| peer.is_unfit && peer.is_behind)
     }
 
     pub(super) fn setup_version_of(&self, link: usize) -> u32 {

@@ -196,6 +196,12 @@ impl Peers {
         self.heartbeats.is_unfit(link)
     }
 
+    /// Whether a node would keep a group waiting if it led that now, because it has entries to apply first.
+    pub(super) fn is_catching_up(&self, node: NodeId, group: GroupId) -> bool {
+        self.for_group(node, group)
+            .is_some_and(|link| self.links[link].up && self.heartbeats.is_catching_up(link))
+    }
+
     /// Whether a node is sick, or leaves the leaderships to others.
     pub(super) fn is_avoided(&self, node: NodeId) -> bool {
         self.directory.checkups().fitness(node).is_avoided()

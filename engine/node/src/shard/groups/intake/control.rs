@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{GroupId, TransferError};
+use raft::{FollowerStatus, GroupId, NodeId, TransferError};
 use runtime::Disk;
 
 use super::Intake;
@@ -40,14 +40,7 @@ impl<D: Disk> Intake<'_, D> {
             (Some(Control::Serves), _) => {
                 (replica.applied().term == replica.raft().term()).then(|| ControlAnswer::Begun.with(&[]))
             }
-            (Some(Control::Transfer(node)), _) if node == self.turn.node() => {
-                Some(ControlAnswer::Begun.with(&[]))
-            }
-            (Some(Control::Transfer(node)), _) => match replica.raft_mut().transfer(now, node) {
-                Ok(()) => Some(ControlAnswer::Begun.with(&[])),
-                Err(TransferError::NotAVoter { .. }) => Some(ControlAnswer::NotAVoter.with(&[])),
-                Err(_) => None,
-            },
+            (Some(Control::Transfer(node)), _) => self.transfer(number, node).map(|answer| answer.with(&[])),
             (Some(request), _) if head.group == GroupId(0) => self.control_cluster(request),
             _ => Some(ControlAnswer::NotUnderstood.with(&[])),
         };
@@ -56,6 +49,26 @@ impl<D: Disk> Intake<'_, D> {
             None => self.turn.answers.fail(to, Outcome::Refused),
         }
         self.groups.mark_dirty(number);
+    }
+
+    /// Begins the transfer that an operator asks for, or leaves it to the placer while `node` catches up.
+    fn transfer(&mut self, number: usize, node: NodeId) -> Option<ControlAnswer> {
+        let replica = &mut self.groups.replicas[number];
+        let is_voter = |of: &FollowerStatus| of.node == node && !of.learner;
+        let waits = self.peers.is_catching_up(node, replica.group())
+            && replica.raft().status().followers.iter().any(is_voter);
+        replica.as_leader().awaited_successor = waits.then_some(node);
+        if waits {
+            self.groups.preferences.add(number);
+        }
+        if waits || node == self.turn.node() {
+            return Some(ControlAnswer::Begun);
+        }
+        match replica.raft_mut().transfer(self.turn.now, node) {
+            Ok(()) => Some(ControlAnswer::Begun),
+            Err(TransferError::NotAVoter { .. }) => Some(ControlAnswer::NotAVoter),
+            Err(_) => None,
+        }
     }
 
     /// Answers a request about the whole cluster, at the leader of group 0.

@@ -111,6 +111,18 @@ impl Placer<'_> {
         self.groups.preferences.add(number);
     }
 
+    /// Makes the transfer that an operator has asked for, once `node` has caught up. It lapses if that node is gone or unfit then.
+    fn await_successor(&mut self, number: usize, node: NodeId) {
+        let replica = &mut self.groups.replicas[number];
+        if !self.peers.is_catching_up(node, replica.group()) {
+            replica.as_leader().awaited_successor = None;
+            if could_lead(replica, self.peers, node) {
+                self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
+            }
+        }
+        self.groups.preferences.add(number);
+    }
+
     /// Reviews one leadership. `seated` is the node of all Sentinel clients.
     fn place(
         &mut self,
@@ -129,6 +141,9 @@ impl Placer<'_> {
         let own = self.fitness(self.turn.node());
         if own.is_avoided() && !runtime::mutant!("leader.stays_at_sick_node") {
             return self.leave(number, &nodes, own);
+        }
+        if let Some(node) = replica.leader().and_then(|leader| leader.awaited_successor) {
+            return self.await_successor(number, node);
         }
         // Another leader would send the new replica its snapshot anew. The leaders are reviewed again when the move ends.
         if holders.is_some_and(|holders| holders.moving().is_some()) {
