@@ -312,7 +312,11 @@ fn decode_at(all: &[u8], offset: usize, check: Check) -> Result<Entry<'_>, Entry
     if header.term == 0 {
         return Err(field("term", 0));
     }
-    if let Some(&byte) = padding.iter().find(|&&byte| byte != 0) {
+    // The padding is the high end of the entry's last word.
+    let last_word = whole.last_chunk::<ENTRY_ALIGN>().map_or(0, |word| u128::from_le_bytes(*word));
+    if last_word > u128::MAX >> (8 * padding.len())
+        && let Some(&byte) = padding.iter().find(|&&byte| byte != 0)
+    {
         return Err(field("padding", u64::from(byte)));
     }
     Ok(Entry {

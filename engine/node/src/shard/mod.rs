@@ -280,8 +280,10 @@ impl<D: Disk> Shard<D> {
 
         let admits_clients = !self.cluster.awaits_level(&self.turn) && !self.fetches_setup;
 
-        let deferred = if admits_clients { std::mem::take(&mut self.deferred) } else { Vec::new() };
-        for input in deferred.into_iter().chain(inputs.drain(..)) {
+        if admits_clients && !self.deferred.is_empty() {
+            inputs.splice(..0, std::mem::take(&mut self.deferred));
+        }
+        for input in inputs.drain(..) {
             let Shard { turn, front, peers, store, .. } = self;
             if !admits_clients
                 && let Input::ClientData { socket, .. } | Input::Ended { socket, .. } = &input

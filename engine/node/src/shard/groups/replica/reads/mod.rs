@@ -274,13 +274,14 @@ impl ReadQueue {
                     (self.postponed, is_done) = (read.number, false);
                     break 'lines;
                 };
-                let read = line.pop_front();
                 self.answered.push(read.head.deadline);
                 // An answer behind a tentative one is taken back with it, or it could show the older state.
                 if !next_commits
                     && (matches!(read.confirmation, Confirmation::Lease(_)) || !self.tentative.is_empty())
                 {
-                    self.tentative.push((place, read));
+                    self.tentative.push((place, line.pop_front()));
+                } else {
+                    line.pop_front();
                 }
             }
         }
