@@ -71,6 +71,8 @@ pub use exec::{
 };
 pub use front::channels::{Channels, SubscriberCounts};
 pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};
+#[doc(hidden)]
+pub use front::fast_path::FastPath;
 pub use front::gather::{Gather, Worded};
 pub use front::plan::{
     Ask, Asked, CALLS, Plan, Request, Way, container, is_paused, plan, refuse, refuse_bytes, syntax_error,

@@ -43,13 +43,13 @@ mod strings;
 mod tracking;
 mod transactions;
 #[cfg(test)]
-mod trial;
+pub(crate) mod trial;
 
 use crate::base::errors::Stop;
 use crate::data::types::Collection;
 use crate::exec::work::Job;
 use crate::front::table::{Front, Row};
-use crate::spec::Keys;
+use crate::spec::{Keys, Mark};
 
 /// The rows of all files.
 pub(crate) const FILES: &[&[Row]] = &[
@@ -114,7 +114,8 @@ const UNORDERED: &str = "nondeterministic_output_order";
 
 /// A command on the key that is its first argument.
 const fn on_key(name: &'static str, arity: i8, flags: &'static str, key_flags: &'static str) -> Row {
-    Row::new(name, arity, crate::front::plan::on_keys).flags(flags).keys(Keys::ONE, key_flags)
+    let row = Row::new(name, arity, crate::front::plan::on_keys).mark(Mark::PlannedByKeys);
+    row.flags(flags).keys(Keys::ONE, key_flags)
 }
 
 /// A subcommand, by its full name.

@@ -150,6 +150,9 @@ fn plain_range<'a>(args: &'a [&'a [u8]]) -> Option<Command<'a>> {
 
 fn short_set<'a>(args: &'a [&'a [u8]]) -> Option<Command<'a>> {
     let value = plain_value(args[2])?;
+    if args.len() == 3 {
+        return Some(Command::Set { key: args[1], value, condition: Condition::Always, get: false });
+    }
     let options =
         Options::of_set(args).filter(|options| options.expiry.is_none() && options.comparison.is_none())?;
     Some(Command::Set { key: args[1], value, condition: options.condition, get: options.get })

@@ -30,11 +30,14 @@ fn work(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 /// A cluster of one group at a level.
-struct At(Level);
+pub(crate) struct At(pub(crate) Level);
 
 impl ClusterView for At {
     fn level(&self) -> Level {
         self.0
+    }
+    fn sole_group(&self) -> Option<GroupId> {
+        Some(GroupId(1))
     }
     fn cluster_id(&self) -> [u8; 16] {
         [0; 16]

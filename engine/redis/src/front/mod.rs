@@ -4,6 +4,7 @@
 pub(crate) mod activity;
 pub(crate) mod channels;
 pub(crate) mod clients;
+pub(crate) mod fast_path;
 pub(crate) mod gather;
 mod left_out;
 pub(crate) mod migrate;

@@ -1,5 +1,6 @@
 //! From a request to what must be done for it.
 
+use std::borrow::Cow;
 use std::fmt::Arguments;
 use std::time::Duration;
 
@@ -316,7 +317,7 @@ pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 
 /// A command on one key, or on several that must be in one slot.
 pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
-    if !ask.row.keys.is_one() || ask.row.blocks.is_some() || ask.args[1].len() > KEY_BYTES_MAX {
+    if !is_on_one_key(ask.row, ask.args) {
         return on_any_keys(ask);
     }
     let group = ask.view.sole_group();
@@ -325,6 +326,12 @@ pub(crate) fn on_keys<'a>(mut ask: Ask<'a, '_>) -> Plan<'a> {
         Some(group) => Plan::One(Request { group, slot: 0, command }),
         None => ask.at_slot(key_slot(ask.args[1]), command),
     }
+}
+
+/// Whether a command has one valid key, and cannot block.
+#[inline]
+pub(super) fn is_on_one_key(row: &Row, args: &[&[u8]]) -> bool {
+    row.keys.is_one() && row.blocks.is_none() && args[1].len() <= KEY_BYTES_MAX
 }
 
 #[inline(never)] // a command on one key then saves few registers
@@ -395,37 +402,17 @@ impl<'a> Ask<'a, '_> {
     /// The command for groups, in its shortest form. `None`: it is refused, and the error is written.
     #[inline(always)] // its result would travel through memory
     pub(crate) fn command(&mut self) -> Option<Command<'a>> {
-        if self.session.db == 0
-            && let Some(plain) = self.row.plain
-            && let Some(command) = plain(self.args)
-            && !(command.needs_small_string() && self.view.level() >= LONG_STRINGS.needs)
-        {
-            return Some(command);
-        }
-        self.call(List::slice(&self.args[1..])).map(Command::Call)
+        let command = command_of(self.view.level(), self.session.db, self.row, self.args);
+        command.map_err(|words| reply::error(self.out, format_args!("{words}"))).ok()
     }
 
     /// The command as a call with these of its arguments. `None`: it is refused, and the error is written.
     #[inline(always)] // its result would travel through memory
     pub(crate) fn call(&mut self, args: List<'a>) -> Option<Call<'a>> {
-        let (dialect, number, writes) = self.check()?;
+        let checked = check(self.view.level(), self.row, self.args);
+        let (dialect, number, writes) =
+            checked.map_err(|words| reply::error(self.out, format_args!("{words}"))).ok()?;
         Some(Call { writes, ..Call::writing(dialect, self.session.db, number, args) })
-    }
-
-    /// Checks the arguments, and returns the call's dialect, its number, and whether it writes.
-    fn check(&mut self) -> Option<(Dialect, u16, bool)> {
-        let (number, work) = self.row.work.expect("a command on keys has a number");
-        let level = self.view.level();
-        if let Err(words) = check_at(level, self.row.name, work, self.args) {
-            reply::error(self.out, format_args!("{words}"));
-            return None;
-        }
-        if let Err(too_low) = CALLS.allowed_at(level) {
-            reply::error(self.out, format_args!("LEVEL {too_low}"));
-            return None;
-        }
-        let twin = crate::exec::screen::reading_twin(Dialect::at(level), self.row, self.args);
-        Some((Dialect::at(level), twin.unwrap_or(number), self.row.writes() && twin.is_none()))
     }
 
     /// Whether some keys are outside the group of a slot. `None`: they are refused, and the error is written.
@@ -457,6 +444,34 @@ impl<'a> Ask<'a, '_> {
         }
         Plan::One(Request { group, slot, command })
     }
+}
+
+/// The command for groups in its shortest form, or the words of its refusal.
+#[inline(always)] // its result would travel through memory
+pub(super) fn command_of<'a>(
+    level: Level,
+    db: u8,
+    row: &Row,
+    args: &'a [&'a [u8]],
+) -> Result<Command<'a>, Cow<'static, str>> {
+    if db == 0
+        && let Some(plain) = row.plain
+        && let Some(command) = plain(args)
+        && !(command.needs_small_string() && level >= LONG_STRINGS.needs)
+    {
+        return Ok(command);
+    }
+    let (dialect, number, writes) = check(level, row, args)?;
+    Ok(Command::Call(Call { writes, ..Call::writing(dialect, db, number, List::slice(&args[1..])) }))
+}
+
+/// Checks the arguments of a call, and returns its dialect, its number, and whether it writes.
+fn check(level: Level, row: &Row, args: &[&[u8]]) -> Result<(Dialect, u16, bool), Cow<'static, str>> {
+    let (number, work) = row.work.expect("a command on keys has a number");
+    check_at(level, row.name, work, args)?;
+    CALLS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+    let twin = crate::exec::screen::reading_twin(Dialect::at(level), row, args);
+    Ok((Dialect::at(level), twin.unwrap_or(number), row.writes() && twin.is_none()))
 }
 
 /// Writes an error reply; nothing is left to do.

@@ -170,6 +170,13 @@ impl Session {
         self.subscriptions.end();
     }
 
+    /// Notes a command that has taken the [fast path](crate::FastPath).
+    #[inline]
+    #[doc(hidden)]
+    pub fn note_planned(&mut self, row: &'static Row) {
+        (self.last_command, self.planned, self.asking) = (row.full_name, Some((row, true)), false);
+    }
+
     /// Hands out the changes that its last command made to its subscriptions.
     pub fn take_subscription_changes(&mut self) -> Vec<Change> {
         self.subscriptions.take_changes()
@@ -208,6 +215,7 @@ impl Session {
     }
 
     /// Whether it gets messages in the place of replies.
+    #[inline]
     pub(crate) fn only_listens(&self) -> bool {
         self.proto == Proto::Resp2 && !self.subscriptions.is_empty()
     }

@@ -211,10 +211,18 @@ impl ReplyClass {
     /// The class of a request, from its name and arguments.
     #[inline]
     pub fn of(args: &[&[u8]]) -> ReplyClass {
-        match args.first().and_then(|name| find(name)) {
-            Some(row) if row.has(Flag::ReadOnly) && !row.is_decided() => ReplyClass::Read,
-            Some(row) if (row.has_short_reply)(args) => ReplyClass::Short,
-            _ => ReplyClass::Other,
+        args.first()
+            .and_then(|name| find(name))
+            .map_or(ReplyClass::Other, |row| ReplyClass::of_row(row, args))
+    }
+
+    /// The same for a request whose row is known.
+    #[inline]
+    pub fn of_row(row: &Row, args: &[&[u8]]) -> ReplyClass {
+        match () {
+            () if row.has(Flag::ReadOnly) && !row.is_decided() => ReplyClass::Read,
+            () if (row.has_short_reply)(args) => ReplyClass::Short,
+            () => ReplyClass::Other,
         }
     }
 }

@@ -53,6 +53,8 @@ pub(crate) enum Mark {
     ForTools,
     /// It reads one key, and goes through the value's bytes at most once for each argument.
     ReadsLinearly,
+    /// Its plan follows from its keys and arguments alone, so with one key it may take the [fast path](crate::FastPath).
+    PlannedByKeys,
 }
 
 /// What a user needs rights to, besides the command and its keys.

@@ -222,6 +222,9 @@ impl Front for Clients {
         if self.has_groups && (to.is_ordered || to.is_step()) {
             return self.on_ordered_answer(to, outcome, bytes);
         }
+        if outcome == Outcome::Done && self.on_short_answer(to, &bytes) {
+            return;
+        }
         if outcome == Outcome::Outdated
             && !matches!(to.purpose, node::request::Purpose::Bundle(_))
             && self.retry(Ticket { is_ordered: false, ..to }, outcome, &bytes)

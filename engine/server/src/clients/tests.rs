@@ -94,7 +94,7 @@ impl Fixture {
     }
 
     fn answer(&mut self, request: &RequestHead, outcome: Outcome, bytes: &[u8]) {
-        self.clients.on_answer(request.reply_to.ticket().unwrap(), outcome, bytes.into());
+        self.clients.handle_answer(request.reply_to.ticket().unwrap(), outcome, bytes.into());
     }
 
     /// The end of a turn. Its sends stay in flight until [`Fixture::complete_send`].

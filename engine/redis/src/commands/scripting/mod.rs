@@ -14,7 +14,7 @@ use crate::exec::deciding::STORE;
 use crate::exec::operation::Decide;
 use crate::exec::work::Job;
 use crate::front::gather::Gather;
-use crate::front::plan::{Ask, Plan, across, key_too_long, refuse};
+use crate::front::plan::{Ask, Plan, Request, across, key_too_long, refuse};
 use crate::front::table::{Front, Row};
 use crate::front::view::Redirect;
 use crate::spec::Cost::Unknown;
@@ -124,6 +124,10 @@ pub(super) fn eval<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 pub(super) fn decided_for<'a>(mut ask: Ask<'a, '_>, keys: &[&[u8]]) -> Plan<'a> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return key_too_long(ask.out);
+    }
+    if let Some(group) = ask.view.sole_group() {
+        let Some(call) = ask.call(List::slice(&ask.args[1..])) else { return Plan::Done };
+        return Plan::One(Request { group, slot: 0, command: Command::Run(Call { writes: true, ..call }) });
     }
     let map = ask.view.ranges();
     // Without a key any group will do; as a node of a Redis Cluster one that is led here.

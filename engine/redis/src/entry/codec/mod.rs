@@ -348,6 +348,7 @@ impl<'a> Command<'a> {
         match self {
             Self::Call(call) => rest.timed_call(call),
             Self::Get { key } => rest.op_strings(op::GET, &[key]),
+            Self::Set { .. } => self.write_v1(&mut rest),
             _ => self.write(&mut rest),
         }
         assert!(rest.0.is_empty(), "room for a command is exactly its size");

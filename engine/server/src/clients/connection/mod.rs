@@ -492,6 +492,7 @@ impl Connection {
     }
 
     /// Fills a reserved reply with the bytes that `write` appends.
+    #[inline]
     pub(crate) fn fill(&mut self, reply: u64, write: impl FnOnce(&mut Vec<u8>)) {
         self.replies.fill_with(reply, &mut self.out, write);
     }

@@ -135,6 +135,17 @@ impl Connections {
         }
     }
 
+    /// The same for the connection on `socket`, which it returns if it is open.
+    #[inline]
+    pub(crate) fn touch_socket(&mut self, socket: SocketId) -> Option<&mut Connection> {
+        let index = socket.slot() as usize;
+        let client = self.by_slot.get_mut(index)?.as_deref_mut().filter(|client| client.socket == socket)?;
+        if !std::mem::replace(&mut client.touched, true) {
+            self.touched.push(index);
+        }
+        Some(client)
+    }
+
     pub(crate) fn has_touched(&self) -> bool {
         !self.touched.is_empty()
     }

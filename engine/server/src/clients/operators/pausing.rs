@@ -26,6 +26,10 @@ impl Pause {
         self.end_if_due(connections);
     }
 
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Whether the command of these words must wait.
     pub(crate) fn holds(&self, session: &Session, words: &[&[u8]], view: &View) -> bool {
         self.0.is_some_and(|terms| redis::is_paused(session, words, view, terms.holds_reads))

@@ -12,6 +12,7 @@ use crate::clients::Clients;
 use crate::clients::connection::Suspension;
 use crate::clients::connection::errors;
 use node::base::io::Action;
+use node::metrics::ShardMetrics;
 use node::request::{Form, Outcome, Purpose, Ticket};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
 use redis::to_proto;
@@ -20,9 +21,58 @@ use redis::to_proto;
 /// that grew with each would copy all earlier replies again.
 const RESERVING_BYTES: Range<usize> = 16 << 10..512 << 10;
 
-impl Clients {
-    /// Turns the answer to a request into a reply, or into one part of it.
+/// The keyspace hits and misses of a turn. The metrics get them at its end, since other threads share those.
+#[derive(Default)]
+pub(crate) struct Lookups {
+    found: u64,
+    missed: u64,
+}
+
+impl Lookups {
+    fn add(&mut self, (found, missed): (u64, u64)) {
+        (self.found, self.missed) = (self.found + found, self.missed + missed);
+    }
+
+    /// Counts the answer to a GET or an MGET.
     #[inline]
+    fn add_answer(&mut self, answer: &[u8]) {
+        self.add(match answer {
+            [b'*', ..] => redis::Gather::lookups_in(answer),
+            b"$-1\r\n" => (0, 1),
+            _ => (1, 0),
+        });
+    }
+
+    pub(crate) fn publish(&mut self, metrics: &ShardMetrics) {
+        let Lookups { found, missed } = std::mem::take(self);
+        metrics.count_lookups(found, missed);
+    }
+}
+
+impl Clients {
+    /// The fast path of [`Clients::on_answer`], for a whole reply that is short and no error. False: it has done nothing.
+    #[inline]
+    pub(crate) fn on_short_answer(&mut self, to: Ticket, bytes: &[u8]) -> bool {
+        let Purpose::Whole(form) = to.purpose else { return false };
+        let logged_from = self.view.setup().settings.large_reply_bytes.cast_unsigned();
+        let is_short = bytes.len() < RESERVING_BYTES.start && (bytes.len() as u64) < logged_from;
+        if !is_short || bytes.starts_with(b"-") || Carrying::is_one(bytes) {
+            return false;
+        }
+        let Some(client) = self.connections.touch_socket(to.socket).filter(|it| it.suspended.is_none())
+        else {
+            return false;
+        };
+        if form == Form::Lookup {
+            self.lookups.add_answer(bytes);
+        }
+        client.on_answer(bytes.len());
+        let proto = client.session.proto;
+        client.fill(to.reply, |out| to_proto(bytes, proto, out));
+        true
+    }
+
+    /// Turns the answer to a request into a reply, or into one part of it.
     pub(crate) fn on_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
         let Ticket { socket, reply, mut purpose, .. } = to;
         match purpose {
@@ -72,12 +122,7 @@ impl Clients {
             self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
         }
         if purpose == Purpose::Whole(Form::Lookup) && outcome == Outcome::Done {
-            let (found, missed) = match &*bytes {
-                [b'*', ..] => redis::Gather::lookups_in(&bytes),
-                b"$-1\r\n" => (0, 1),
-                _ => (1, 0),
-            };
-            self.directory.metrics(self.shard).count_lookups(found, missed);
+            self.lookups.add_answer(&bytes);
         }
         if let Purpose::Part(part) = purpose {
             return self.on_part(index, reply, part, bytes.into_owned());
@@ -119,8 +164,7 @@ impl Clients {
             return;
         };
         let proto = client.session.proto;
-        let (found, missed) = gather.lookups();
-        self.directory.metrics(self.shard).count_lookups(found, missed);
+        self.lookups.add(gather.lookups());
         if gather.bytes() >= LONG_ANSWER_BYTES {
             client.fill_long(reply, gather.into_long(proto));
         } else if service.withholds_from(client) {

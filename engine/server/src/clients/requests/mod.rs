@@ -4,3 +4,4 @@ pub(super) mod answering;
 pub(super) mod parsing;
 pub(super) mod planning;
 mod retrying;
+mod speculating;

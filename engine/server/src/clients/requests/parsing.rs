@@ -190,35 +190,35 @@ impl Clients {
         let (mut used, mut need) = (0, 0);
         while room.is_left() && shard_room.is_left() && used < input.len() {
             let start = parsed.words.len();
-            let parse = match client.parser.next_whole(&input[used..], limits, &mut parsed.words) {
-                Some(consumed) => Parse::Command { args: Default::default(), consumed },
-                None => client.parser.next(&input[used..], limits),
-            };
-            let (words, quoted, consumed, refused) = match parse {
-                Parse::Command { args, consumed } => {
-                    args.iter().for_each(|arg| parsed.words.push(arg));
-                    (start..parsed.words.len(), false, consumed, None)
-                }
-                Parse::Quoted { words, consumed } => {
-                    let start = parsed.quoted.len();
-                    parsed.quoted.extend(words);
-                    (start..parsed.quoted.len(), true, consumed, None)
-                }
-                Parse::Refused { error, consumed } => (0..0, false, consumed, Some(error)),
-                Parse::Empty { consumed } | Parse::Skipped { consumed } => {
-                    used += consumed;
-                    continue;
-                }
-                Parse::Incomplete { need: bytes } => {
-                    need = bytes;
-                    break;
-                }
-                Parse::Error(error) => {
-                    // As in Redis, the error follows the earlier replies and then the connection closes.
-                    client.protocol_error = Some(error);
-                    used = input.len();
-                    break;
-                }
+            let whole = client.parser.next_whole(&input[used..], limits, &mut parsed.words);
+            let (words, quoted, consumed, refused) = match whole {
+                Some(consumed) => (start..parsed.words.len(), false, consumed, None),
+                None => match client.parser.next(&input[used..], limits) {
+                    Parse::Command { args, consumed } => {
+                        args.iter().for_each(|arg| parsed.words.push(arg));
+                        (start..parsed.words.len(), false, consumed, None)
+                    }
+                    Parse::Quoted { words, consumed } => {
+                        let start = parsed.quoted.len();
+                        parsed.quoted.extend(words);
+                        (start..parsed.quoted.len(), true, consumed, None)
+                    }
+                    Parse::Refused { error, consumed } => (0..0, false, consumed, Some(error)),
+                    Parse::Empty { consumed } | Parse::Skipped { consumed } => {
+                        used += consumed;
+                        continue;
+                    }
+                    Parse::Incomplete { need: bytes } => {
+                        need = bytes;
+                        break;
+                    }
+                    Parse::Error(error) => {
+                        // As in Redis, the error follows the earlier replies and then the connection closes.
+                        client.protocol_error = Some(error);
+                        used = input.len();
+                        break;
+                    }
+                },
             };
             parsed.commands.push(ParsedCommand {
                 client: index,

@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use raft::Time;
-use redis::activity::CommandLog;
-use redis::table::{Flag, ReplyClass, Row};
+use redis::activity::{CommandLog, Ending};
+use redis::table::ReplyClass;
 
 use super::parsing::{Parsed, ParsedCommand};
+use super::speculating::{must_speculate, speculates};
 use crate::clients::Clients;
 use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::limits;
-use crate::clients::connection::pace::INITIAL_WINDOW;
 use crate::clients::connection::table::request_kind;
 use crate::clients::connection::{Connection, Suspension};
 use crate::clients::operators::surveys::Survey;
@@ -18,7 +18,7 @@ use crate::clients::suspended::setup;
 use node::request::files::FilesRequest;
 use node::request::{Class, Form, Purpose, ReplyTo, RequestHead, Ticket};
 use node::shard::front::StoreRequest;
-use redis::{Asked, ClusterView, Command, Plan, Ranges, Request, Way, plan};
+use redis::{Asked, ClusterView, Command, FastPath, Plan, Ranges, Request, Way, plan};
 
 impl Clients {
     /// Plans every parsed command. Each is answered here or adds requests to `requests`.
@@ -37,8 +37,16 @@ impl Clients {
         self.view.refresh(now, self.connections.service);
         self.monitors.lines = self.view.has_monitors().then(Vec::new);
         let deadline = Time(now.0 + self.connections.deadline_us);
-        let mut commands = 0;
-        for command in &parsed.commands {
+        let fast_path = self.fast_path();
+        let (mut commands, mut rest) = (0, &parsed.commands[..]);
+        while !rest.is_empty() {
+            if let Some(path) = fast_path
+                && let count @ 1.. = self.plan_fast(path, rest, &parsed.words, deadline, requests)
+            {
+                (commands, rest) = (commands + count as u64, &rest[count..]);
+                continue;
+            }
+            let command = rest.split_off_first().expect("one is left");
             let client = &self.connections[command.client];
             if client.resumes_at.is_some() {
                 continue;
@@ -68,6 +76,48 @@ impl Clients {
         self.reply_protocol_errors();
     }
 
+    /// The fast path, unless this turn must look at each command.
+    fn fast_path(&self) -> Option<FastPath> {
+        let is_watched = self.pause.is_on() || self.monitors.lines.is_some();
+        FastPath::of(&self.view).filter(|_| !is_watched && !self.connections.service.is_interrupted)
+    }
+
+    /// Plans the first commands of one connection as far as they take the fast path, and returns how many.
+    #[inline(never)] // its loop then keeps its values in registers
+    fn plan_fast<'t>(
+        &mut self,
+        path: FastPath,
+        commands: &[ParsedCommand],
+        all_words: &'t [&'t [u8]],
+        deadline: Time,
+        requests: &mut Requests<'t>,
+    ) -> usize {
+        let (index, now) = (commands[0].client, self.connections.now);
+        let client = &mut self.connections[index];
+        if client.resumes_at.is_some() || client.is_closing() || !FastPath::admits(&client.session) {
+            return 0;
+        }
+        let logged_from = self.view.setup().settings.large_request_bytes.cast_unsigned();
+        let large_from = logged_from.min(self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX) as u64);
+        let mut plan = |command: &ParsedCommand| {
+            if command.client != index || command.quoted || command.bytes as u64 >= large_from {
+                return None;
+            }
+            let words = &all_words[command.words.clone()];
+            let (row, request) = path.plan(&client.session, words)?;
+            let must = must_speculate(client, &self.reply_limits, false, || ReplyClass::of_row(row, words))?;
+            let is_speculative =
+                speculates(client, &request, [client.session.planned, Some((row, true))], must)?;
+            client.session.note_planned(row);
+            client.timings.begin(client.replies.next(), row, now, Ending::Done, words);
+            let reply_to = reserve_answer(client, command.bytes, &request, is_speculative);
+            let head = head(&request, &self.view.ranges, reply_to, deadline);
+            requests.push((head, RequestBody::Command(request.command)));
+            Some(())
+        };
+        commands.iter().position(|command| plan(command).is_none()).unwrap_or(commands.len())
+    }
+
     /// Plans one command and carries it out, unless it is refused or paused.
     fn plan_one<'t>(
         &mut self,
@@ -95,18 +145,19 @@ impl Clients {
             client.is_paused = true;
             return client.rewind(command.end - command.bytes);
         }
-        let is_deep =
-            client.replies.speculative().is_open() || client.replies.len() >= self.reply_limits.firm_requests;
-        let must_be_speculative = match is_deep.then(|| ReplyClass::of(words)) {
-            None => false,
-            Some(ReplyClass::Short) if client.replies.speculative().lets_writes_pass() => false,
-            Some(ReplyClass::Read) if !is_large && client.may_read_speculatively() => true,
-            Some(_) => return client.hold(command.end - command.bytes),
+        let Some(must) = must_speculate(client, &self.reply_limits, is_large, || ReplyClass::of(words))
+        else {
+            return client.hold(command.end - command.bytes);
         };
         let previous = client.session.planned;
         self.scratch.clear();
         let mut plan = plan(&mut client.session, words, &self.view, &mut self.scratch);
-        let Some(is_speculative) = speculates(client, &plan, previous, must_be_speculative) else {
+        let is_speculative = match &plan {
+            Plan::One(request) => speculates(client, request, [previous, client.session.planned], must),
+            Plan::Done => Some(false),
+            _ => (!must).then_some(false),
+        };
+        let Some(is_speculative) = is_speculative else {
             return client.hold(command.end - command.bytes); // planning a read has changed nothing
         };
         let is_wanted = client.session.wants_reply() || matches!(plan, Plan::Push);
@@ -322,39 +373,6 @@ impl Clients {
     }
 }
 
-/// Whether a plan is carried out as a speculative read. `None`: it must be and cannot, and so it waits.
-#[inline(always)] // the path of every command
-fn speculates(
-    client: &Connection,
-    plan: &Plan<'_>,
-    previous: Option<(&Row, bool)>,
-    must: bool,
-) -> Option<bool> {
-    Some(match plan {
-        Plan::One(request) if must && !request.may_write() => true,
-        Plan::One(Request { command: Command::Call(call), .. }) if !call.writes => {
-            is_in_run(client, previous)
-        }
-        Plan::One(Request { command: Command::Get { .. }, .. }) => {
-            client.replies.len() >= INITIAL_WINDOW && is_in_run(client, previous)
-        }
-        Plan::Done => false,
-        _ if must => return None,
-        _ => false,
-    })
-}
-
-/// Whether the planned read continues a pipeline of reads. It is speculative then although it could be firm, which
-/// keeps far less in memory. A read that may answer a whole collection is so from the third of a pipeline on.
-fn is_in_run(client: &Connection, previous: Option<(&Row, bool)>) -> bool {
-    let is_deep_for = |row: &Row| client.replies.len() >= INITIAL_WINDOW || !row.has(Flag::Fast);
-    client.replies.len() >= 2
-        && !client.mixes_commands
-        && client.may_read_speculatively()
-        && previous.is_some_and(|(row, _)| !row.writes())
-        && client.session.planned.is_some_and(|(row, _)| is_deep_for(row))
-}
-
 /// Queues the broadcast that the planned command needs beside its plan. Its reply is dropped, and holds back that of the command.
 #[inline]
 fn begin_own_broadcast(client: &mut Connection) {
@@ -388,7 +406,7 @@ fn is_http(words: &[&[u8]]) -> bool {
 }
 
 /// Takes the place of the reply to a request for one group, and says where its answer goes.
-#[inline]
+#[inline(always)] // the path of every command
 fn reserve_answer(
     client: &mut Connection,
     bytes: usize,
@@ -411,7 +429,7 @@ fn reserve_answer(
     ReplyTo::Client(Ticket { class, ..Ticket::new(client.socket, reply, purpose) })
 }
 
-#[inline]
+#[inline(always)] // the path of every command
 fn head(request: &Request<'_>, ranges: &Ranges, reply_to: ReplyTo, deadline: Time) -> RequestHead {
     let kind = request_kind(request.way());
     RequestHead {

@@ -169,27 +169,33 @@ impl ReplyQueue {
 
     /// Fills a reply with the bytes that `write` appends, and moves the replies that can leave to `out`. An
     /// unknown or filled reply is ignored: a late answer may follow the error of its deadline.
+    #[inline]
     pub(crate) fn fill_with(&mut self, number: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-        if number != self.first {
-            return self.answer(number, |is_wanted| {
-                let start = out.len();
-                if is_wanted {
-                    write(out);
-                }
-                let reply = Waiting::from_slice(&out[start..]);
-                out.truncate(start);
-                Pending::Ready(reply)
-            });
+        if number != self.first || !matches!(self.pending.front(), Some(Pending::Open(_))) {
+            return self.fill_waiting(number, out, write);
         }
-        let Some(Pending::Open(open)) = self.pending.front() else { return };
-        if self.open_bytes.end(open) {
+        let Some(Pending::Open(open)) = self.pending.pop_front() else { unreachable!("it is the front") };
+        self.first += 1;
+        if self.open_bytes.end(&open) {
             write(out);
         }
-        self.pending.pop_front();
-        self.first += 1;
         if matches!(self.pending.front(), Some(Pending::Ready(_) | Pending::Local(_))) {
             self.release(out);
         }
+    }
+
+    /// The same for a reply that cannot leave yet. `write` borrows the end of `out`.
+    #[inline(never)]
+    fn fill_waiting(&mut self, number: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        self.answer(number, |is_wanted| {
+            let start = out.len();
+            if is_wanted {
+                write(out);
+            }
+            let reply = Waiting::from_slice(&out[start..]);
+            out.truncate(start);
+            Pending::Ready(reply)
+        });
     }
 
     fn find(&mut self, number: u64) -> Option<&mut Pending> {
