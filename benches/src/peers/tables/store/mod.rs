@@ -169,10 +169,10 @@ pub(super) fn expiry(lab: &Lab<'_>) -> Result<Figures> {
         );
         let before = host::read_bytes(target.process)?;
         let shrink = || wait("the files to shrink", || Ok(target.disk_bytes(".run") < held / 20.0));
-        let (seconds, longest_ms) = target.beside_reader(shrink)?;
+        let (seconds, waits) = target.beside_reader(shrink)?;
         figures.note("seconds until the room is back", seconds);
         figures.note("bytes read per byte", (host::read_bytes(target.process)? - before) as f64 / bytes);
-        figures.note("longest hot GET in ms", longest_ms);
+        waits.rows().into_iter().for_each(|(row, figure)| figures.note(row, figure));
     }
     Ok(figures)
 }

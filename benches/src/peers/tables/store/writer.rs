@@ -34,6 +34,23 @@ pub(super) struct Writes<'v> {
     pub(super) expires_ms: Option<u128>,
 }
 
+/// The longest waits of the connection that reads the hot key.
+#[derive(Default)]
+pub(super) struct ReaderWaits {
+    read: Duration,
+    /// By how much a sleep between two reads has ended late. No server takes part in that, so it shows the machine's own stalls.
+    pause: Duration,
+}
+
+impl ReaderWaits {
+    pub(super) fn rows(&self) -> [(&'static str, f64); 2] {
+        [
+            ("longest hot GET in ms", millis(self.read)),
+            ("longest pause of the machine in ms", millis(self.pause)),
+        ]
+    }
+}
+
 impl Writes<'_> {
     pub(super) fn load(values: &[Vec<u8>]) -> Writes<'_> {
         Writes { name: "load", values, bytes_per_second: f64::INFINITY, expires_ms: None }
@@ -81,10 +98,10 @@ impl Target {
         let mut client = Client::connect(self.address, ANSWER_TIME)?;
         let (written, cpu, began) =
             (host::disk_bytes(self.process)?, host::cpu_time(self.process)?, Instant::now());
-        let ((bytes, longest), longest_read_ms) = self.beside_reader(|| writes.send(&mut client, numbers))?;
+        let ((bytes, longest), waits) = self.beside_reader(|| writes.send(&mut client, numbers))?;
         add("MiB a second", bytes / f64::from(1 << 20) / began.elapsed().as_secs_f64());
         add("longest write in ms", millis(longest));
-        add("longest hot GET in ms", longest_read_ms);
+        waits.rows().into_iter().for_each(|(row, figure)| add(row, figure));
         await_compactions(&[self.process])?;
         add("bytes written per byte", (host::disk_bytes(self.process)? - written) as f64 / bytes);
         add(
@@ -94,18 +111,20 @@ impl Target {
         Ok(())
     }
 
-    /// The result of some work, and the milliseconds of the longest GET of a hot key meanwhile.
-    pub(super) fn beside_reader<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<(R, f64)> {
+    /// The result of some work, and the waits of a connection that reads a hot key meanwhile.
+    pub(super) fn beside_reader<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<(R, ReaderWaits)> {
         let (mut client, (working, ended)) = (Client::connect(self.address, ANSWER_TIME)?, channel::<()>());
         client.line("SET hot 1")?;
         let reader = std::thread::spawn(move || {
-            let mut longest = Duration::ZERO;
+            let (mut longest, mut answered) = (ReaderWaits::default(), Instant::now());
             while ended.recv_timeout(READ_GAP) == Err(RecvTimeoutError::Timeout) {
                 let (sent, reply) = (Instant::now(), client.line("GET hot")?);
                 ensure!(matches!(reply, Value::Bulk(_)), "the hot key gives {reply:?}");
-                longest = longest.max(sent.elapsed());
+                longest.pause = longest.pause.max((sent - answered).saturating_sub(READ_GAP));
+                answered = Instant::now();
+                longest.read = longest.read.max(answered - sent);
             }
-            Ok(millis(longest))
+            Ok(longest)
         });
         let result = work()?;
         drop(working);
