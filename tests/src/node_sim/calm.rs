@@ -13,6 +13,8 @@ use crate::core_sim::violation::require;
 const CALM_US: u64 = 60_000_000;
 /// One piece of a staged request commits within this, on the slowest links.
 const PIECE_US: u64 = 100_000;
+/// Without a block cache an entry's blocks evict each other. It then takes all of its 16 attempts, each of about four reads in a row.
+const UNCACHED_ENTRY_READS: u64 = 16 * 4;
 /// A life beyond the fault atlas goes on for so long without faults.
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
@@ -80,10 +82,26 @@ impl World {
         })
     }
 
+    /// The time that nodes without a block cache need for the entries that they have not applied yet.
+    fn uncached_replay_us(&mut self) -> u64 {
+        if self.profile.mapped_bytes_max > 0 {
+            return 0;
+        }
+        let groups = (1..=self.profile.groups).map(raft::GroupId);
+        let unapplied = |node: &mut Running| -> u64 {
+            let places = (0..node.shards()).flat_map(|shard| groups.clone().map(move |group| (shard, group)));
+            let rafts = places.filter_map(|(shard, group)| node.raft(shard, group));
+            rafts.map(|raft| raft.last().0.saturating_sub(raft.applied_index().0)).sum()
+        };
+        let entries = self.machines.iter_mut().filter_map(|machine| machine.running()).map(unapplied).max();
+        entries.unwrap_or(0) * UNCACHED_ENTRY_READS * self.profile.timing.read_us
+    }
+
     fn wait_for_rest(&mut self, after: &str) {
         // A request in thousands of tiny pieces can be on its way long after its client has given up.
         let pieces = self.typed.longest_bytes / self.profile.entry_bytes_max;
-        let (began_us, calm_us) = (self.now_us, CALM_US + pieces as u64 * PIECE_US);
+        let (began_us, calm_us) =
+            (self.now_us, CALM_US + pieces as u64 * PIECE_US + self.uncached_replay_us());
         let until_us = began_us + calm_us;
         while let Some(why) = self.unrest() {
             require!(self.now_us < until_us, "liveness", "{} s after {after}: {why}", calm_us / 1_000_000);
