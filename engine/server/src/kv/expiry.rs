@@ -73,6 +73,12 @@ pub(super) struct Freeing {
 }
 
 impl Kv {
+    /// Deletes a deadline of the key at `of`. It names its size, which is far below that of an average item.
+    fn delete_deadline(&mut self, deadline: Position, of: Position) {
+        let key = map_key(deadline, &of.to_saved());
+        self.store.delete_sized(&key, Some(key.len() as u64));
+    }
+
     /// Moves a key's deadline. Deadlines are keys of their own, ordered by time, so that expired keys are found at once
     /// among any number of keys, and a start need not search for them.
     pub(super) fn change_deadline(
@@ -84,14 +90,16 @@ impl Kv {
         if before == after {
             return;
         }
-        let of = position.to_saved();
         if let Some(before) = before {
-            let deadline = map_key(Position::deadline(before.get(), position), &of);
-            self.store.delete_sized(&deadline, Some(deadline.len() as u64));
+            self.delete_deadline(Position::deadline(before.get(), position), position);
         }
         if let Some(after) = after {
             let deadline = Position::deadline(after.get(), position);
-            self.store.put(&map_key(deadline, &of), (&head(Type::String, None), b""), |_| ());
+            self.store.put(
+                &map_key(deadline, &position.to_saved()),
+                (&head(Type::String, None), b""),
+                |_| (),
+            );
             self.databases.note_due(deadline);
             self.eviction.sampling.note_deadline(deadline);
         }
@@ -268,7 +276,7 @@ impl Kv {
                 self.has_expired(db, &key);
             }
             if let Some(deadline) = deadline.filter(|_| !self.is_arriving(position)) {
-                self.store.delete(&map_key(deadline, &position.to_saved()));
+                self.delete_deadline(deadline, position);
             }
         }
     }
@@ -318,7 +326,7 @@ impl Kv {
             self.store.delete(&map_key(position, &key));
             self.eviction.usages(|usages| usages.forget(position));
             if let Some(at) = expires {
-                self.store.delete(&map_key(Position::deadline(at.get(), position), &position.to_saved()));
+                self.delete_deadline(Position::deadline(at.get(), position), position);
             }
         }
         false
