@@ -127,10 +127,13 @@ pub fn writes_load_their_blocks_before_they_commit(mut random: Rng, trace: Trace
     script.end();
 }
 
-/// A restarted node has few entries to apply, and their keys are on its slow disk. A transfer to it waits for that, and no client does.
+/// A restarted node has few entries to apply, and their keys are on its slow disk. A transfer to it waits for that, and no client does,
+/// whether it is asked for after the node has the entries, or its link, or neither.
 pub fn a_transfer_waits_for_a_cold_replay(mut random: Rng, trace: Trace) {
     let (mut script, nodes, _) = with_cold_keys(&mut random, trace);
-    if nodes == 3 {
+    for moment in (0..3).filter(|_| nodes == 3) {
+        script.save(0);
+        script.pass(1000 * MS);
         script.lead(1);
         script.cut(&[0]);
         script.restart(0);
@@ -143,8 +146,14 @@ pub fn a_transfer_waits_for_a_cold_replay(mut random: Rng, trace: Trace) {
         let last = |script: &mut Script, machine: usize| {
             script.world.machines[machine].running()?.raft(0, GROUP).map(|raft| raft.last())
         };
-        script.wait("the entries", |script| last(script, 0) == last(script, 1));
-        script.pass(200 * MS);
+        let has_leader = |script: &mut Script| {
+            script.world.machines[0].running().and_then(|node| node.raft(0, GROUP)?.leader()).is_some()
+        };
+        match moment {
+            0 => script.wait("the entries", |script| last(script, 0) == last(script, 1)),
+            1 => script.wait("the link", has_leader),
+            _ => {}
+        }
         script.begin_transfer(1, 0);
         while script.now_us() < thaws_us - 200 * MS {
             script.pass(100 * MS);

@@ -221,7 +221,9 @@ pub(crate) fn transfer(targets: &[SocketAddr], group: u32, to: u16) -> Result<()
             std::thread::sleep(ASK_INTERVAL);
         }
         if Instant::now() >= deadline {
-            return Err(Failure::timeout(format!("node {to} does not lead group {group} yet")));
+            return Err(Failure::timeout(format!(
+                "node {to} does not lead group {group} yet: it may be down or catching up, and the leader waits a minute for that; `ringraft status` shows it"
+            )));
         }
     }
 }

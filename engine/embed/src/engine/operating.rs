@@ -124,7 +124,8 @@ impl Engine {
 
     /// Has the leader of `group` hand over to node `to` (thesis 3.10): it waits until that one has caught up and then
     /// lets it campaign. `Ok` says that this has begun, or that `to` leads already; [`Engine::leader`] tells when it is
-    /// done, which takes one round trip and one election, or never if `to` fails meanwhile.
+    /// done. That takes one round trip and one election, or up to a minute if `to` has just started and must apply its log
+    /// first. It never happens if `to` fails meanwhile.
     ///
     /// # Errors
     /// See [`TransferError`].

@@ -574,7 +574,7 @@ impl<D: Disk> Shard<D> {
         if can_fetch && self.beats_behind % BEATS_BEHIND_MAX == FETCHING_BEATS.start {
             peers.fetch_setup(turn);
         }
-        let is_unfit = groups.is_catching_up(turn) || log.is_disk_full() || turn.is_stopping || lacks_setup;
+        let is_unfit = groups.has_backlog(turn) || log.is_disk_full() || turn.is_stopping || lacks_setup;
         let beat = Beat {
             boot,
             is_healthy: log.is_healthy(turn.now, turn.settings.options.election_timeout),

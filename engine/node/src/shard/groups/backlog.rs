@@ -1,7 +1,7 @@
 //! The entries that a shard has to replay after its start.
 //!
 //! A new leader answers nothing until it has applied all earlier entries. So a shard with a large backlog
-//! lets others lead: it campaigns late, and its heartbeats ask leaders not to transfer to it. They ask that with any backlog
+//! lets others lead: it campaigns late, and its heartbeats ask leaders not to transfer to it. They also ask that
 //! while a replica is behind, since few entries take long if their keys are on the disk.
 
 use raft::{Index, Raft};

@@ -606,17 +606,17 @@ impl Groups {
         self.preferences.are_outdated = true;
     }
 
-    /// Whether others should lead, because the shard has entries to apply first: a large backlog, or any at a replica that is behind.
-    pub(super) fn is_catching_up(&self, turn: &Turn) -> bool {
+    /// Whether others should lead, because the shard has a large backlog, or a voter that is behind its group.
+    pub(super) fn has_backlog(&self, turn: &Turn) -> bool {
         let table = &turn.directory.groups;
-        let is_applying = |replica: &Replica| {
-            replica.raft().applied_index() < replica.raft().last()
+        let is_behind = |replica: &Replica| {
+            table.is_behind(replica.group())
+                && replica.raft().standing() == raft::Standing::Normal
                 && !replica.has_stopped()
-                && table.is_behind(replica.group())
                 && !table.lacks_leader(turn.now, replica.group())
                 && !runtime::mutant!("leader.goes_to_replaying_node")
         };
-        self.backlog.is_large() || !table.are_current() && self.iter().any(is_applying)
+        self.backlog.is_large() || !table.are_current() && self.iter().any(is_behind)
     }
 
     /// Finds the groups that full disks hold up.

@@ -112,9 +112,9 @@ impl Heartbeats {
         self.peers.get(link).is_some_and(|peer| peer.is_unfit)
     }
 
-    /// Whether it asked so while its node had not caught up.
+    /// Whether it asked so while its node was behind, and had the room to catch up.
     pub(super) fn is_catching_up(&self, link: usize) -> bool {
-        self.peers.get(link).is_some_and(|peer| peer.is_unfit && peer.is_behind)
+        self.peers.get(link).is_some_and(|peer| peer.is_unfit && peer.is_behind && !peer.is_disk_full)
     }
 
     pub(super) fn setup_version_of(&self, link: usize) -> u32 {

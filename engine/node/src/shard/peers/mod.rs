@@ -134,7 +134,7 @@ impl Peers {
             heartbeat: Beat {
                 boot: settings.boot,
                 is_healthy: true,
-                is_unfit: false,
+                is_unfit: true, // a link may come up before the shard has looked at its replicas
                 is_disk_full: false,
                 is_behind: true,
                 setup_version: 0,
@@ -196,10 +196,10 @@ impl Peers {
         self.heartbeats.is_unfit(link)
     }
 
-    /// Whether a node would keep a group waiting if it led that now, because it has entries to apply first.
-    pub(super) fn is_catching_up(&self, node: NodeId, group: GroupId) -> bool {
+    /// Whether a transfer to a node would keep a group waiting, because that node is out of reach or has entries to apply first.
+    pub(super) fn would_stall(&self, node: NodeId, group: GroupId) -> bool {
         self.for_group(node, group)
-            .is_some_and(|link| self.links[link].up && self.heartbeats.is_catching_up(link))
+            .is_none_or(|link| !self.is_up(link) || self.heartbeats.is_catching_up(link))
     }
 
     /// Whether a node is sick, or leaves the leaderships to others.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{FollowerStatus, GroupId, NodeId, TransferError};
+use raft::{FollowerStatus, GroupId, NodeId, Time, TransferError};
 use runtime::Disk;
 
 use super::Intake;
@@ -14,6 +14,9 @@ use crate::shard::groups::replica::ReplicasWaiter;
 
 /// How long a command of the shard itself may take.
 const OWN_DEADLINE: Duration = Duration::from_secs(2);
+
+/// How long an operator's transfer waits for a node that is away or catches up.
+const SUCCESSOR_WAIT_US: u64 = 60_000_000;
 
 impl<D: Disk> Intake<'_, D> {
     /// Answers a control request at a replica that leads.
@@ -51,14 +54,16 @@ impl<D: Disk> Intake<'_, D> {
         self.groups.mark_dirty(number);
     }
 
-    /// Begins the transfer that an operator asks for, or leaves it to the placer while `node` catches up.
+    /// Begins the transfer that an operator asks for, or leaves it to the placer while `node` is away or catches up.
     fn transfer(&mut self, number: usize, node: NodeId) -> Option<ControlAnswer> {
         let replica = &mut self.groups.replicas[number];
         let is_voter = |of: &FollowerStatus| of.node == node && !of.learner;
-        let waits = self.peers.is_catching_up(node, replica.group())
+        let waits = self.peers.would_stall(node, replica.group())
             && replica.raft().status().followers.iter().any(is_voter);
-        replica.as_leader().awaited_successor = waits.then_some(node);
+        replica.as_leader().awaited_successor =
+            waits.then_some((node, Time(self.turn.now.0 + SUCCESSOR_WAIT_US)));
         if waits {
+            tracing::info!(group = %replica.group(), to = %node, "a transfer waits until that node is there and has caught up");
             self.groups.preferences.add(number);
         }
         if waits || node == self.turn.node() {

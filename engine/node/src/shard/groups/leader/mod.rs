@@ -27,8 +27,8 @@ pub(crate) struct Leader {
     /// The incarnation of each follower's disk when this leader first met it.
     disks: Vec<(NodeId, u64)>,
     succession: Succession,
-    /// The node that an operator has made the next leader, while that catches up.
-    pub(crate) awaited_successor: Option<NodeId>,
+    /// The node that an operator has made the next leader, while that catches up, and when the order lapses.
+    pub(crate) awaited_successor: Option<(NodeId, Time)>,
     /// It reports its voters to group 0 no earlier than this.
     reports_at: Time,
     /// It has sent a bulletin.

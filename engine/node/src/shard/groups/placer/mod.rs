@@ -6,7 +6,7 @@ pub(super) mod preferences;
 
 use std::time::Duration;
 
-use raft::{FollowerState, FollowerStatus, NodeId};
+use raft::{FollowerState, FollowerStatus, NodeId, Time};
 
 use super::{Groups, Replica};
 use crate::base::level::CHECKUPS;
@@ -111,14 +111,15 @@ impl Placer<'_> {
         self.groups.preferences.add(number);
     }
 
-    /// Makes the transfer that an operator has asked for, once `node` has caught up. It lapses if that node is gone or unfit then.
-    fn await_successor(&mut self, number: usize, node: NodeId) {
+    /// Makes the transfer that an operator has asked for, once `node` could lead.
+    fn await_successor(&mut self, number: usize, (node, lapses_at): (NodeId, Time)) {
         let replica = &mut self.groups.replicas[number];
-        if !self.peers.is_catching_up(node, replica.group()) {
+        if could_lead(replica, self.peers, node) {
             replica.as_leader().awaited_successor = None;
-            if could_lead(replica, self.peers, node) {
-                self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
-            }
+            self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
+        } else if self.turn.now >= lapses_at {
+            replica.as_leader().awaited_successor = None;
+            tracing::warn!(group = %replica.group(), to = %node, "a transfer has lapsed, since that node is away or has not caught up");
         }
         self.groups.preferences.add(number);
     }
@@ -142,8 +143,8 @@ impl Placer<'_> {
         if own.is_avoided() && !runtime::mutant!("leader.stays_at_sick_node") {
             return self.leave(number, &nodes, own);
         }
-        if let Some(node) = replica.leader().and_then(|leader| leader.awaited_successor) {
-            return self.await_successor(number, node);
+        if let Some(successor) = replica.leader().and_then(|leader| leader.awaited_successor) {
+            return self.await_successor(number, successor);
         }
         // Another leader would send the new replica its snapshot anew. The leaders are reviewed again when the move ends.
         if holders.is_some_and(|holders| holders.moving().is_some()) {
