@@ -220,7 +220,7 @@ pub fn plan<'a>(
     }
 }
 
-/// Checks that a connection may send a command in its present state.
+/// Checks that a connection may send a command in its present state. The [fast path](crate::FastPath) must leave out all that this can refuse.
 #[inline]
 fn admit(
     session: &Session,

@@ -98,7 +98,7 @@ struct Clients {
     surveys: operators::surveys::Surveys,
     rates: Rates,
     calls: CallCounter,
-    lookups: requests::answering::Lookups,
+    keyspace_hits: requests::answering::KeyspaceHits,
     // Outputs, until the shard takes them.
     store_requests: VecDeque<StoreRequest>,
 }
@@ -145,7 +145,7 @@ impl Clients {
             pause: Pause::default(),
             rates: Rates::default(),
             calls: CallCounter::of(shared.call_statistics(settings.shard)),
-            lookups: Default::default(),
+            keyspace_hits: Default::default(),
             store_requests: VecDeque::new(),
             shared,
             surveys: Default::default(),
@@ -194,7 +194,7 @@ impl Clients {
     /// Ends the turn for every touched connection: sends its replies, pauses or resumes reading, and closes
     /// it if it is done.
     pub(crate) fn send_replies(&mut self, now: Time, actions: &mut Vec<Action>) {
-        self.lookups.publish(self.connections.metrics());
+        self.keyspace_hits.publish(self.connections.metrics());
         let touched = self.connections.take_touched();
         let holds_messages = self.connections.service.holds_messages();
         for index in touched.iter().copied() {

@@ -141,6 +141,25 @@ fn replies_leave_in_the_order_of_commands() {
 }
 
 #[test]
+fn a_reply_has_the_protocol_in_which_its_command_was_sent() {
+    let mut fixture = Fixture::new();
+    for (switch, null) in [("HELLO 3", "$-1\r\n"), ("RESET", "_\r\n")] {
+        let [get] = fixture.receive(format!("GET k\r\n{switch}\r\n").as_bytes())[..] else {
+            panic!("one read")
+        };
+        fixture.answer(&get, Outcome::Done, b"$-1\r\n");
+        assert_eq!(fixture.flush(), [send(null.as_bytes())]);
+        fixture.complete_send();
+        assert!(fixture.plan().is_empty());
+        assert!(
+            matches!(&fixture.flush()[..], [Did::Send(reply)] if reply.starts_with(['%', '+'])),
+            "{switch}"
+        );
+        fixture.complete_send();
+    }
+}
+
+#[test]
 fn a_command_may_arrive_over_several_turns() {
     let mut fixture = Fixture::new();
     assert!(fixture.receive(b"*2\r\n$3\r\nGE").is_empty());

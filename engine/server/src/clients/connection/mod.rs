@@ -186,8 +186,8 @@ pub(crate) struct Connection {
     pub(crate) affinity: self::relocation::Affinity,
     /// The replies before this number are of commands that were planned by an earlier table of groups.
     outdated_before: u64,
-    /// Its next commands wait for the replies before this number, since those are in a bundle or keep it from joining one.
-    bundled_before: u64,
+    /// Its next commands wait for the replies before this number, since those are in a bundle, keep it from joining one, or precede a change of protocol.
+    awaited_before: u64,
     /// The reply behind its newest independent read, unless a read has been repeated since.
     independent_before: Option<u64>,
     /// Its broadcasts, by reply number. Each waits until all earlier commands are answered.
@@ -235,7 +235,7 @@ impl Connection {
             watches: Watches::default(),
             affinity: Default::default(),
             outdated_before: 0,
-            bundled_before: 0,
+            awaited_before: 0,
             independent_before: None,
             broadcasts: VecDeque::new(),
             carried: Carried::default(),
@@ -277,11 +277,11 @@ impl Connection {
 
     /// Has its next commands wait for all open ones.
     pub(crate) fn await_replies(&mut self) {
-        self.bundled_before = self.replies.next();
+        self.awaited_before = self.replies.next();
     }
 
     fn awaits_replies(&self) -> bool {
-        self.replies.first() < self.bundled_before
+        self.replies.first() < self.awaited_before
     }
 
     /// Whether it has open commands that were planned by an earlier table of groups.

@@ -23,12 +23,12 @@ const RESERVING_BYTES: Range<usize> = 16 << 10..512 << 10;
 
 /// The keyspace hits and misses of a turn. The metrics get them at its end, since other threads share those.
 #[derive(Default)]
-pub(crate) struct Lookups {
+pub(crate) struct KeyspaceHits {
     found: u64,
     missed: u64,
 }
 
-impl Lookups {
+impl KeyspaceHits {
     fn add(&mut self, (found, missed): (u64, u64)) {
         (self.found, self.missed) = (self.found + found, self.missed + missed);
     }
@@ -44,7 +44,7 @@ impl Lookups {
     }
 
     pub(crate) fn publish(&mut self, metrics: &ShardMetrics) {
-        let Lookups { found, missed } = std::mem::take(self);
+        let KeyspaceHits { found, missed } = std::mem::take(self);
         metrics.count_lookups(found, missed);
     }
 }
@@ -64,7 +64,7 @@ impl Clients {
             return false;
         };
         if form == Form::Lookup {
-            self.lookups.add_answer(bytes);
+            self.keyspace_hits.add_answer(bytes);
         }
         client.on_answer(bytes.len());
         let proto = client.session.proto;
@@ -122,7 +122,7 @@ impl Clients {
             self.record_large(index, reply, CommandLog::LargeReply, bytes.len());
         }
         if purpose == Purpose::Whole(Form::Lookup) && outcome == Outcome::Done {
-            self.lookups.add_answer(&bytes);
+            self.keyspace_hits.add_answer(&bytes);
         }
         if let Purpose::Part(part) = purpose {
             return self.on_part(index, reply, part, bytes.into_owned());
@@ -164,7 +164,7 @@ impl Clients {
             return;
         };
         let proto = client.session.proto;
-        self.lookups.add(gather.lookups());
+        self.keyspace_hits.add(gather.lookups());
         if gather.bytes() >= LONG_ANSWER_BYTES {
             client.fill_long(reply, gather.into_long(proto));
         } else if service.withholds_from(client) {

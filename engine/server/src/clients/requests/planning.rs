@@ -78,8 +78,8 @@ impl Clients {
 
     /// The fast path, unless this turn must look at each command.
     fn fast_path(&self) -> Option<FastPath> {
-        let is_watched = self.pause.is_on() || self.monitors.lines.is_some();
-        FastPath::of(&self.view).filter(|_| !is_watched && !self.connections.service.is_interrupted)
+        let is_intercepted = self.pause.is_on() || self.monitors.lines.is_some();
+        FastPath::of(&self.view).filter(|_| !is_intercepted && !self.connections.service.is_interrupted)
     }
 
     /// Plans the first commands of one connection as far as they take the fast path, and returns how many.
@@ -118,7 +118,7 @@ impl Clients {
         commands.iter().position(|command| plan(command).is_none()).unwrap_or(commands.len())
     }
 
-    /// Plans one command and carries it out, unless it is refused or paused.
+    /// Plans one command and carries it out, unless it is refused or paused. [`Clients::plan_fast`] must leave it all special cases.
     fn plan_one<'t>(
         &mut self,
         command: &ParsedCommand,
@@ -126,25 +126,11 @@ impl Clients {
         deadline: Time,
         requests: &mut Requests<'t>,
     ) {
-        let client = &mut self.connections[command.client];
-        if client.is_closing() {
-            return; // it follows a QUIT
-        }
         let is_large = command.bytes > self.entry_bytes_max.min(limits::USUAL_COMMAND_BYTES_MAX);
-        if (is_large || command.refused.is_some())
-            && let Some(error) =
-                command.refused.or_else(|| limits::excess(words, command.bytes, self.view.level()))
-        {
-            return client.refuse(error);
-        }
-        if is_http(words) {
-            client.close_after_replies();
+        if self.keep_back(command, words, is_large) {
             return;
         }
-        if self.pause.holds(&client.session, words, &self.view) {
-            client.is_paused = true;
-            return client.rewind(command.end - command.bytes);
-        }
+        let client = &mut self.connections[command.client];
         let Some(must) = must_speculate(client, &self.reply_limits, is_large, || ReplyClass::of(words))
         else {
             return client.hold(command.end - command.bytes);
@@ -195,6 +181,29 @@ impl Clients {
         if !is_wanted && let Some(client) = self.connections.get_mut(command.client) {
             client.replies.drop_last();
         }
+    }
+
+    /// Drops, refuses or postpones a command that is not to be planned now, and returns whether it has.
+    #[inline]
+    fn keep_back(&mut self, command: &ParsedCommand, words: &[&[u8]], is_large: bool) -> bool {
+        let (client, start) = (&mut self.connections[command.client], command.end - command.bytes);
+        let excess = || is_large.then(|| limits::excess(words, command.bytes, self.view.level()))?;
+        if client.is_closing() {
+            // It follows a QUIT.
+        } else if let Some(error) = command.refused.or_else(excess) {
+            client.refuse(error);
+        } else if is_http(words) {
+            client.close_after_replies();
+        } else if self.pause.holds(&client.session, words, &self.view) {
+            client.is_paused = true;
+            client.rewind(start);
+        } else if !client.replies.is_empty() && may_switch_protocol(words) {
+            client.await_replies();
+            client.rewind(start);
+        } else {
+            return false;
+        }
+        true
     }
 
     /// Carries out a plan that does not suspend the client. The planner's reply, if any, is in `scratch`.
@@ -396,6 +405,13 @@ fn reserve_grown_reply(client: &mut Connection, command: &ParsedCommand, bytes: 
 /// Whether the reply counts as a keyspace hit or miss.
 fn is_lookup(request: &Request<'_>) -> bool {
     matches!(request.command, Command::Get { .. } | Command::MGet { .. })
+}
+
+/// Whether a command can change the protocol of its connection. It waits for the earlier replies, which are converted as they arrive.
+fn may_switch_protocol(words: &[&[u8]]) -> bool {
+    words
+        .first()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"hello") || name.eq_ignore_ascii_case(b"reset"))
 }
 
 /// Whether a command is HTTP, from a browser or a cross-protocol attack. Its connection closes without a reply, as in Redis.
