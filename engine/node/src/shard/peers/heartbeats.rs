@@ -33,6 +33,8 @@ struct Peer {
     boot: u64,
     /// The time of its last healthy heartbeat.
     healthy_at: Time,
+    /// When it has last connected after a start, or come back after it was lost.
+    back_at: Time,
     /// It was given up, or has never been connected. No group may stay quiescent on its account.
     lost: bool,
     /// It has asked not to be made a leader.
@@ -45,9 +47,10 @@ struct Peer {
 const UNKNOWN: Peer = Peer {
     boot: 0,
     healthy_at: Time(0),
+    back_at: Time(0),
     lost: true,
     is_unfit: false,
-    is_behind: false,
+    is_behind: true,
     is_disk_full: false,
     setup_version: 0,
 };
@@ -70,12 +73,12 @@ impl Heartbeats {
     pub(super) fn connected(&mut self, link: usize, now: Time, boot: u64) -> bool {
         let peer = self.peer(link);
         if peer.boot == 0 {
-            *peer = Peer { boot, healthy_at: now, lost: false, ..UNKNOWN };
+            *peer = Peer { boot, healthy_at: now, back_at: now, lost: false, ..UNKNOWN };
             return false;
         }
         let has_restarted = std::mem::replace(&mut peer.boot, boot) != boot;
         if has_restarted {
-            (peer.is_unfit, peer.is_behind) = (true, true); // until its first heartbeat
+            (peer.back_at, peer.is_behind) = (now, true);
         }
         has_restarted
     }
@@ -85,6 +88,7 @@ impl Heartbeats {
         self.setup_version = self.setup_version.max(beat.setup_version);
         let peer = self.peer(link);
         if beat.is_healthy {
+            peer.back_at = if peer.lost { now } else { peer.back_at };
             (peer.healthy_at, peer.lost) = (now, false);
         }
         (peer.is_unfit, peer.is_behind) = (beat.is_unfit, beat.is_behind);
@@ -112,9 +116,13 @@ impl Heartbeats {
         self.peers.get(link).is_some_and(|peer| peer.is_unfit)
     }
 
-    /// Whether it asked so while its node was behind, and had the room to catch up.
+    /// Whether the peer is behind and has room to catch up, and is unfit or has only just come back. Its first heartbeats are
+    /// made before it has heard what it lacks.
     pub(super) fn is_catching_up(&self, link: usize) -> bool {
-        self.peers.get(link).is_some_and(|peer| peer.is_unfit && peer.is_behind && !peer.is_disk_full)
+        let is_new = |peer: &Peer| peer.healthy_at.0 < peer.back_at.0 + 2 * HEARTBEAT_INTERVAL_US;
+        self.peers
+            .get(link)
+            .is_some_and(|peer| peer.is_behind && !peer.is_disk_full && (peer.is_unfit || is_new(peer)))
     }
 
     pub(super) fn setup_version_of(&self, link: usize) -> u32 {

@@ -134,7 +134,7 @@ impl Peers {
             heartbeat: Beat {
                 boot: settings.boot,
                 is_healthy: true,
-                is_unfit: true, // a link may come up before the shard has looked at its replicas
+                is_unfit: false,
                 is_disk_full: false,
                 is_behind: true,
                 setup_version: 0,

@@ -114,7 +114,7 @@ impl Placer<'_> {
     /// Makes the transfer that an operator has asked for, once `node` could lead.
     fn await_successor(&mut self, number: usize, (node, lapses_at): (NodeId, Time)) {
         let replica = &mut self.groups.replicas[number];
-        if could_lead(replica, self.peers, node) {
+        if could_lead(replica, self.peers, node) && !self.peers.would_stall(node, replica.group()) {
             replica.as_leader().awaited_successor = None;
             self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
         } else if self.turn.now >= lapses_at {
