@@ -19,6 +19,8 @@ const UNCACHED_ENTRY_READS: u64 = 16 * 4;
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
 const SAVES_US: u64 = 5_000_000;
+/// A file that was in use when a compaction replaced it is deleted within this.
+const COLLECTED_US: u64 = 2_500_000;
 /// Between two looks.
 const LOOK_US: u64 = 500_000;
 
@@ -66,9 +68,9 @@ impl World {
         }
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
-        // A merge may have ended this instant, with a last question of its mover on a link. What leaks is there later, too.
+        // A merge or a compaction may have ended this instant, and left a question on a link or a file. What leaks is there later, too.
         if self.has_leftovers(|_| true) {
-            self.run_until(self.now_us + LOOK_US);
+            self.run_until(self.now_us + COLLECTED_US);
             self.wait_for_rest("the last requests");
         }
         self.check_end();
