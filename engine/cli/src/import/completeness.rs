@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use crate::cluster::member::ask_any;
 use crate::link::{Server, bulk, info_field};
-use tool::terminal::exit::Failure;
+use tool::terminal::exit::{Exit, Failure};
 
 /// How long a followed server is watched for writers after its last change was applied.
 const WATCHED_FOR: Duration = Duration::from_secs(1);
+/// What an import says when it has lost keys to eviction.
+const EVICTED: &str = "the cluster has evicted keys during the import, so it has only a part of the data: raise its maxmemory, and import again";
 
 /// The keys that each node of the cluster had evicted when the import began.
 pub(super) struct Evictions {
@@ -31,11 +33,22 @@ impl Evictions {
         }
     }
 
+    /// The keys evicted since, by each node that says so.
+    fn counts(&self) -> Vec<u64> {
+        self.before.iter().filter_map(|(node, before)| evicted_at(*node)?.checked_sub(*before)).collect()
+    }
+
+    /// Names evictions in the failure of an import. An import stops if the key that counts its batches is evicted.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        if failure.exit != Exit::Failed || self.counts().iter().all(|count| *count == 0) {
+            return failure;
+        }
+        Failure::failed(format!("{:#}; {EVICTED}", failure.error))
+    }
+
     /// Fails if a node has evicted keys since. It only warns if they may have been the cluster's own.
     pub(super) fn check(&self) -> Result<Share, Failure> {
-        let counts = Vec::from_iter(
-            self.before.iter().filter_map(|(node, before)| evicted_at(*node)?.checked_sub(*before)),
-        );
+        let counts = self.counts();
         if counts.is_empty() {
             eprintln!(
                 "ringraft: warning: no node says whether the cluster has evicted keys during the import"
@@ -49,9 +62,7 @@ impl Evictions {
             );
             return Ok(Share::Unsure);
         } else if has_evicted {
-            return Err(Failure::failed(
-                "the cluster has evicted keys during the import, so it has only a part of the data: raise its maxmemory, and import again",
-            ));
+            return Err(Failure::failed(EVICTED));
         }
         Ok(Share::All)
     }

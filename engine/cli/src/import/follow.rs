@@ -39,6 +39,7 @@ pub(super) fn run(
     drop(follower);
     let outcome = target
         .finish(outcome)
+        .map_err(|failure| evictions.explain(failure))
         .and_then(|()| Ok(check_writers(server, &info)?.max(evictions.check()?).max(check_source(server)?)));
     match &outcome {
         Ok(Share::SomeSlots) => {

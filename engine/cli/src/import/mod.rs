@@ -243,7 +243,7 @@ impl Job<'_> {
             return follow::run(server, args.into_existing, &evictions, &mut sink).map(|()| sink.summary);
         }
         (sink.holds_deadlines, sink.has_field_deadlines) = (args.release_deadlines, args.release_deadlines);
-        match self.read(&mut sink, keys > 0) {
+        match self.read(&mut sink, keys > 0).map_err(|failure| evictions.explain(failure)) {
             outcome if !sink.holds_deadlines => outcome?,
             Err(failure) if failure.exit == Exit::Timeout => {
                 eprintln!("ringraft: deadlines are still held: run `ringraft import --release-deadlines`");
