@@ -233,6 +233,19 @@ mod tests {
     }
 
     #[test]
+    fn a_deadline_of_an_overwritten_value_removes_no_key_beyond_the_range() {
+        let (mut cluster, first_ms) = expiring();
+        let kv = &mut cluster.groups[0];
+        kv.change_deadline(kv.databases.position(0, b"50"), None, (first_ms + 5).try_into().ok());
+        for (end_ms, left) in [(10, 91), (50, 51), (51, 50)] {
+            let end = Position::deadline(first_ms + end_ms, Position::slot_start(0));
+            let entry = Command::Expire { ms: first_ms + 500, range: Position::DEADLINES..end };
+            kv.execute(&entry, &mut Vec::new());
+            assert_eq!(lens(kv), [left; 2], "{end_ms}");
+        }
+    }
+
+    #[test]
     fn a_range_of_keys_stays_in_its_database_and_spares_locked_keys() {
         let (mut cluster, first_ms) = expiring();
         let kv = &mut cluster.groups[0];

@@ -166,7 +166,11 @@ impl Kv {
             let Some((position, _)) = Position::from_saved(of) else { continue };
             let db = self.database_to_expire(position);
             // A deadline may be left from an older value that was overwritten without being read.
-            let keys = db.map(|_| self.expired_at(position, now_ms)).unwrap_or_default();
+            // Not every replica has it, so it must not lead to a key whose own deadline lies beyond the end.
+            let mut keys = db.map(|_| self.expired_at(position, now_ms)).unwrap_or_default();
+            keys.retain(|(_, (weight, _))| {
+                weight.expires.is_some_and(|at| Position::deadline(at.get(), position) < end)
+            });
             let found = Expired { deadline: Some(deadline), position, db, keys };
             if found.is_spared(spared) {
                 first_spared.get_or_insert(deadline);
