@@ -34,6 +34,9 @@ pub struct Settings {
     /// The seconds after which a cell begins no further turn.
     #[arg(long, default_value = "0.3", value_parser = super::parse_seconds)]
     seconds: Duration,
+    /// Rounds over all loads; each figure is the median over them.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
     /// Where micromamba installs Redis [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
@@ -119,6 +122,38 @@ impl<'p> Servers<'p> {
     }
 }
 
+/// Measures each load once at each age. The cells of all rounds have the same order.
+fn measure_round(
+    program: &Path,
+    dir: &Path,
+    loads: &[Vec<Load>],
+    time: Duration,
+) -> anyhow::Result<Vec<Cell>> {
+    let mut cells = Vec::new();
+    for some in loads.iter().flat_map(|loads| loads.chunks(LOADS_PER_RESTART)) {
+        eprintln!(
+            "{} values: {} to {}",
+            some[0].size.name,
+            some[0].command(),
+            some[some.len() - 1].command()
+        );
+        for age in [Age::Fresh, Age::Restarted] {
+            let mut servers = Servers::start(program, dir)?;
+            if age == Age::Restarted {
+                some.iter().try_for_each(|load| servers.fill(load))?;
+                servers.restart()?;
+            }
+            for load in some {
+                if age == Age::Fresh {
+                    servers.fill(load)?;
+                }
+                cells.push(servers.measure(*load, age, time).context(load.line)?);
+            }
+        }
+    }
+    Ok(cells)
+}
+
 /// Runs the comparison in `dir`, and prints its table.
 pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
     settings.write.iter().try_for_each(|checkout| pages::check_table(checkout, TABLE))?;
@@ -138,31 +173,13 @@ pub fn run(dir: &Path, settings: &Settings) -> anyhow::Result<()> {
         .map_or_else(|| build_dir().map(|built| built.join("peers")), Ok)
         .map_err(Error::msg)?;
     let programs = Programs::find(&peers, [REDIS].iter(), true)?;
-    let (program, mut cells) = (programs.path(REDIS).context("Redis is not installed")?, Vec::new());
-    for some in loads.iter().flat_map(|loads| loads.chunks(LOADS_PER_RESTART)) {
-        eprintln!(
-            "{} values: {} to {}",
-            some[0].size.name,
-            some[0].command(),
-            some[some.len() - 1].command()
-        );
-        for age in [Age::Fresh, Age::Restarted] {
-            let mut servers = Servers::start(program, dir)?;
-            if age == Age::Restarted {
-                some.iter().try_for_each(|load| servers.fill(load))?;
-                servers.restart()?;
-            }
-            for load in some {
-                if age == Age::Fresh {
-                    servers.fill(load)?;
-                }
-                cells.push(servers.measure(*load, age, settings.seconds).context(load.line)?);
-            }
-        }
-    }
-    let (table, summary) = report::table_and_summary(&cells);
+    let program = programs.path(REDIS).context("Redis is not installed")?;
+    let rounds = (0..settings.rounds).map(|_| measure_round(program, dir, &loads, settings.seconds));
+    let rounds = rounds.collect::<anyhow::Result<Vec<_>>>()?;
+    let (table, summary) = report::table_and_summary(&rounds);
     let summary = format!(
-        "{summary}\nThis is one run of `compare commands --seconds {}`. {}\nAll ran on one machine ({}).\n",
+        "{summary}\nThis is `compare commands --rounds {} --seconds {}`. {}\nAll ran on one machine ({}).\n",
+        settings.rounds,
         settings.seconds.as_secs_f64(),
         programs.describe(),
         machine(&Device::of(dir)?)

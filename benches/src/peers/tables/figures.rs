@@ -35,7 +35,9 @@ impl Figures {
     pub(super) fn text(&self) -> String {
         let row = |(row, name): (usize, &String)| {
             let cells = (0..self.columns.len()).map(|column| self.cells.get(&(row, column)));
-            once(name.clone()).chain(cells.map(|rounds| rounds.map_or("-".into(), |all| cell(all)))).collect()
+            once(name.clone())
+                .chain(cells.map(|rounds| rounds.map_or("-".into(), |all| with_spread(all))))
+                .collect()
         };
         markdown(
             once("").chain(self.columns.iter().map(String::as_str)),
@@ -52,7 +54,7 @@ fn place_of(name: &str, names: &mut Vec<String>) -> usize {
 }
 
 /// The median, and the distance of the furthest round from it.
-fn cell(rounds: &[f64]) -> String {
+pub(crate) fn with_spread(rounds: &[f64]) -> String {
     let middle = median(rounds.iter().copied());
     match spread(rounds.iter().copied()) {
         0.0 => number(middle),
@@ -76,7 +78,7 @@ mod tests {
     #[test]
     fn a_cell_has_the_median_and_hides_no_round() {
         let rounds: [&[f64]; 4] = [&[0.456], &[2000.0, 1000.0, 2100.0], &[0.0, 7.0, 0.0], &[12.34; 2]];
-        assert_eq!(rounds.map(cell), ["0.46", "2,000 ±50 %", "0 ±7", "12.3"]);
+        assert_eq!(rounds.map(with_spread), ["0.46", "2,000 ±50 %", "0 ±7", "12.3"]);
     }
 
     #[test]

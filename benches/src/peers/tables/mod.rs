@@ -1,7 +1,7 @@
 //! `compare tables`: the tables of the page of benchmarks that need clusters of their own.
 
 mod control_group;
-mod figures;
+pub(super) mod figures;
 mod groups;
 mod growth;
 mod jobs;
@@ -35,7 +35,7 @@ pub struct Settings {
     /// Where micromamba installs the pinned peers [default: `peers` beside this program].
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
-    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large` and `jobs`.
+    /// Also write the tables into docs/BENCHMARKS.md of this checkout. It has no place for `large`.
     #[arg(long, value_name = "CHECKOUT", conflicts_with = "only")]
     write: Option<PathBuf>,
 }
