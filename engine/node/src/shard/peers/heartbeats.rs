@@ -78,7 +78,7 @@ impl Heartbeats {
         }
         let has_restarted = std::mem::replace(&mut peer.boot, boot) != boot;
         if has_restarted {
-            (peer.back_at, peer.is_behind) = (now, true);
+            (peer.back_at, peer.is_unfit, peer.is_behind) = (now, true, true); // until its first heartbeat
         }
         has_restarted
     }
@@ -206,7 +206,7 @@ mod tests {
         heartbeats.connected(0, at(0), 1);
         heartbeats.record(0, at(0), beat(1, true));
         assert!(!heartbeats.connected(0, at(500), 1), "only the connection broke");
-        assert!(heartbeats.connected(0, at(600), 2));
+        assert!(heartbeats.connected(0, at(600), 2) && heartbeats.is_unfit(0));
         assert!(!heartbeats.connected(0, at(700), 2));
         assert_eq!(silent(&mut heartbeats, 1000), [0], "however often it connects");
         heartbeats.record(0, at(1100), beat(2, true));

@@ -111,15 +111,15 @@ impl Placer<'_> {
         self.groups.preferences.add(number);
     }
 
-    /// Makes the transfer that an operator has asked for, once `node` could lead.
+    /// Makes the transfer that an operator has asked for once `node` could lead, unless it has lapsed by then.
     fn await_successor(&mut self, number: usize, (node, lapses_at): (NodeId, Time)) {
         let replica = &mut self.groups.replicas[number];
-        if could_lead(replica, self.peers, node) && !self.peers.would_stall(node, replica.group()) {
-            replica.as_leader().awaited_successor = None;
-            self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
-        } else if self.turn.now >= lapses_at {
+        if self.turn.now >= lapses_at {
             replica.as_leader().awaited_successor = None;
             tracing::warn!(group = %replica.group(), to = %node, "a transfer has lapsed, since that node is away or has not caught up");
+        } else if could_lead(replica, self.peers, node) && !self.peers.would_stall(node, replica.group()) {
+            replica.as_leader().awaited_successor = None;
+            self.groups.transfer(self.turn.now, number, node, "an operator has asked for it");
         }
         self.groups.preferences.add(number);
     }
