@@ -49,6 +49,11 @@ impl Patience {
     }
 }
 
+/// A range of the same length that begins at `start`.
+fn moved(range: Range<Position>, start: Position) -> Range<Position> {
+    start..Position::from_cursor(start.cursor() + (range.end.cursor() - range.start.cursor()))
+}
+
 impl Kv {
     /// Whether its leader is to name ranges. Beside a lasting lock it names none, since they could not pass that key's deadline.
     pub(super) fn has_cold_expiry(&self) -> bool {
@@ -96,8 +101,9 @@ impl Kv {
         if state.spent_steps > scan_steps.max(STEPS_MAX) && !runtime::mutant!("expiry.never_scans") {
             (state.spent_steps, state.scan) = (0, Some(Position::slot_start(0)));
         }
-        let range = match state.scan.and_then(|from| self.keys_from(from)) {
-            Some(keys) => keys.start..self.end_of_scanned(keys, now_ms),
+        let keys = state.scan.and_then(|from| self.keys_from(from));
+        let range = match keys.and_then(|keys| Some((keys.start, self.stored_range(&keys)?))) {
+            Some((start, stored)) => moved(stored.start..self.end_of_scanned(stored, now_ms), start),
             None => {
                 let (end, steps) = self.end_of_deadlines(now_ms);
                 (state.spent_steps, state.scan) = (state.spent_steps + steps, None);
@@ -124,15 +130,25 @@ impl Kv {
         });
     }
 
-    /// The positions of the first database that has any from `from` on.
+    /// Where this replica stores the keys of an entry's range, as far as they lie in its first database. `None`: it names none.
+    /// An entry has the number of a database in place of its space, because spaces differ between replicas.
+    pub(super) fn stored_range(&self, keys: &Range<Position>) -> Option<Range<Position>> {
+        let db = u8::try_from(keys.start.space()?).ok().filter(|db| *db < redis::DATABASES)?;
+        let end = Position::slot_start(redis::SLOT_COUNT).within(db.into()).min(keys.end);
+        (keys.start < end)
+            .then(|| moved(keys.start..end, keys.start.in_order().within(self.databases.space(db))))
+    }
+
+    /// The range of an entry for the first database that has keys from `from` on.
     fn keys_from(&self, from: Position) -> Option<Range<Position>> {
         let slots = self.visible_slots();
-        let of_space = |space| {
-            let [start, end] = [slots.start, slots.end].map(|slot| Position::slot_start(slot).within(space));
+        let of_database = |db: u8| {
+            let [start, end] =
+                [slots.start, slots.end].map(|slot| Position::slot_start(slot).within(db.into()));
             start.max(from)..end
         };
-        let used = self.counts.by_database().map(|of| self.databases.space(of.database));
-        used.map(of_space).filter(|keys| !keys.is_empty()).min_by_key(|keys| keys.start)
+        let used = self.counts.by_database().map(|of| of_database(of.database));
+        used.filter(|keys| !keys.is_empty()).min_by_key(|keys| keys.start)
     }
 
     /// How far one entry can scan some keys with the resident blocks. The next blocks are requested.
@@ -242,6 +258,20 @@ mod tests {
             let entry = Command::Expire { ms: first_ms + 500, range: Position::DEADLINES..end };
             kv.execute(&entry, &mut Vec::new());
             assert_eq!(lens(kv), [left; 2], "{end_ms}");
+        }
+    }
+
+    #[test]
+    fn a_range_of_keys_names_a_database_whichever_space_that_has() {
+        let (mut cluster, first_ms) = expiring();
+        cluster.line("SWAPDB 0 1");
+        let kv = &mut cluster.groups[0];
+        assert_eq!([0, 1].map(|db| kv.databases.space(db)), [1, 0]);
+        kv.group.cold_expiry.set(ColdExpiry { scan: Some(Position::slot_start(0)), ..ColdExpiry::default() });
+        for left in [[1, 101], [1, 1]] {
+            let entry = kv.choose_cold_expiry(first_ms + 500).unwrap();
+            kv.execute(&Command::decode(&entry).unwrap(), &mut Vec::new());
+            assert_eq!(lens(kv), left);
         }
     }
 

@@ -182,15 +182,10 @@ impl Kv {
         (expired, first_spared.unwrap_or(end))
     }
 
-    /// The keys of a range that have expired by `now_ms`, as far as it lies in the database in which it begins.
+    /// The keys of an entry's range that have expired by `now_ms`.
     fn expired_within(&self, range: &Range<Position>, now_ms: u64, spared: Option<&Spared>) -> Vec<Expired> {
-        let (start, mut expired) = (range.start, Vec::<Expired>::new());
-        let space = start.space().filter(|_| self.databases.of(start).is_some());
-        let end =
-            space.map_or(start, |space| Position::slot_start(redis::SLOT_COUNT).within(space)).min(range.end);
-        if start >= end {
-            return expired;
-        }
+        let mut expired = Vec::<Expired>::new();
+        let Some(Range { start, end }) = self.stored_range(range) else { return expired };
         for (position, key, brief) in self.briefs_until(start, Bound::Excluded(&end.to_saved())) {
             let Some(db) = brief.is_due(now_ms).then(|| self.database_to_expire(position)).flatten() else {
                 continue;
