@@ -76,7 +76,7 @@ enum What {
         settings: peers::Settings,
     },
     /// The CPU for a request of every command beside Redis's: on small and large values, fresh and after a restart. With the
-    /// defaults it takes about 16 minutes.
+    /// defaults it takes about 10 minutes.
     Commands {
         /// Where all data goes [default: a fresh directory below the current one].
         #[arg(long)]
