@@ -871,6 +871,11 @@ fn a_return_is_announced_and_settings_are_no_fault() {
 }
 
 #[test]
+fn a_waiting_transfer_lapses() {
+    on_many_seeds(grey_scripts::a_waiting_transfer_lapses);
+}
+
+#[test]
 fn a_sick_node_is_avoided() {
     on_many_seeds(grey_scripts::a_sick_node_is_avoided);
 }
@@ -1188,6 +1193,11 @@ fn a_mass_expiry_reads_each_block_about_once() {
 #[test]
 fn a_mass_expiry_goes_on_under_steady_requests() {
     on_many_seeds(cold_scripts::a_mass_expiry_goes_on_under_steady_requests);
+}
+
+#[test]
+fn left_over_deadlines_delay_no_removal() {
+    on_many_seeds(cold_scripts::left_over_deadlines_delay_no_removal);
 }
 
 #[test]

@@ -688,6 +688,37 @@ pub fn a_mass_expiry_goes_on_under_steady_evictions(mut random: Rng, trace: Trac
     script.end();
 }
 
+/// Keys lose their deadlines while only one replica has them on disk, so that it keeps a thousand deadlines more. Other keys expire
+/// just behind those. The witness checks that each entry removes as many keys on every replica.
+pub fn left_over_deadlines_delay_no_removal(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        (profile.state_bytes_max, profile.mapped_bytes_max) = (0, 0);
+        profile.snapshot_after_bytes = 32 << 20;
+    });
+    script.pass(2000 * MS);
+    script.lead(0);
+    let pairs =
+        |name: &str, some: usize| String::from_iter((0..250).map(|key| format!(" {name}{some}.{key} v")));
+    let at_ms = script.wall_ms() + 30_000;
+    write_all(
+        &mut script,
+        &Vec::from_iter((0..4).map(|some| format!("MSETEX 250{} PXAT {at_ms}", pairs("k", some)))),
+    );
+    let cold = random.usize(..3);
+    script.wait_has_all(cold);
+    script.save(cold);
+    script.pass(2000 * MS);
+    write_all(&mut script, &Vec::from_iter((0..4).map(|some| format!("MSET{}", pairs("k", some)))));
+    write_all(&mut script, &[format!("MSETEX 250{} PXAT {at_ms}", pairs("gone", 0))]);
+    script.pass(40_000 * MS);
+    for machine in 0..3 {
+        let count = expired(&mut script, machine);
+        script.claim(count == 250, &format!("{count} keys have expired on machine {machine}"));
+    }
+    script.end();
+}
+
 /// The leader hands over or is killed in the middle of a scan. Each replica removes all expired keys, and no other.
 pub fn a_mass_expiry_outlasts_its_leader(mut random: Rng, trace: Trace) {
     let (mut script, nodes) = at_a_mass_expiry(&mut random, trace);

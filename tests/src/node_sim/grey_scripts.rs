@@ -149,6 +149,39 @@ pub fn a_sick_node_is_avoided(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A transfer waits for a node that is dead, or that the leader cannot reach, which makes the leader sick. A node that returns within a
+/// minute leads. One that returns later does not.
+pub fn a_waiting_transfer_lapses(mut random: Rng, trace: Trace) {
+    let mut script = calm(&mut random, trace, 3, |_| {});
+    for (is_dead, away_us, leads) in
+        [(true, 30_000_000, true), (true, 65_000_000, false), (false, 65_000_000, false)]
+    {
+        script.lead_group(GroupId(0), 1);
+        script.lead(0);
+        if is_dead {
+            script.kill(2)
+        } else {
+            script.cut_between(0, 2)
+        }
+        script.pass(1_000_000);
+        script.begin_transfer(0, 2);
+        script.pass(away_us);
+        if is_dead {
+            script.restart(2);
+        } else {
+            claim_says(&mut script, 1, "RINGRAFT STATUS", "has a broken link");
+            script.heal();
+        }
+        // The placer may take the leadership back a little later.
+        let has_led = (0..400).any(|_| {
+            script.pass(100_000);
+            script.leader() == Some(2)
+        });
+        script.claim(has_led == leads, &format!("the node returns after {away_us} us, and leads: {has_led}"));
+    }
+    script.end();
+}
+
 fn time_writes(script: &mut Script, machines: &[usize]) -> u64 {
     let began_us = script.now_us();
     for machine in machines.iter().cycle().take(40) {

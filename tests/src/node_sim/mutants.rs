@@ -122,6 +122,11 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "blocks that the system has taken back are not loaded when the shortage is over",
     ),
     ("write.loads_too_far", "the blocks of a pipeline of commands with many keys evict each other"),
+    (
+        "expiry.counts_left_over_deadlines",
+        "a replica with deadlines of overwritten values removes fewer keys than the others",
+    ),
+    ("transfer.never_lapses", "a leadership goes to a node that an operator has named long ago"),
     ("expiry.never_scans", "a mass expiry loads blocks for each key"),
     ("expiry.joins_evictions", "an entry that evicts keys waits for the blocks of 512 expired ones"),
     (
@@ -473,6 +478,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("expiry.yields_to_requests", cold_scripts::a_mass_expiry_goes_on_under_steady_requests),
     ("cache.lost_blocks_stay_away", cold_scripts::pages_that_the_system_takes_back_are_loaded_aside),
     ("write.loads_too_far", cold_scripts::commands_with_many_keys_do_not_load_too_far_ahead),
+    ("expiry.counts_left_over_deadlines", cold_scripts::left_over_deadlines_delay_no_removal),
     ("expiry.never_scans", cold_scripts::a_mass_expiry_reads_each_block_about_once),
     ("expiry.joins_evictions", cold_scripts::evictions_wait_for_no_expired_key),
     ("pruning.holds_up_group", cold_scripts::cold_keys_expire_beside_other_requests),
@@ -564,6 +570,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("rollback.confirms_old_leader", wrong_disk_scripts::an_older_log_confirms_no_deposed_leader),
     ("seats.not_shared", grey_scripts::all_nodes_name_one_master),
     ("leader.goes_to_replaying_node", cold_scripts::a_transfer_waits_for_a_cold_replay),
+    ("transfer.never_lapses", grey_scripts::a_waiting_transfer_lapses),
     ("leader.stays_at_sick_node", grey_scripts::a_sick_node_is_avoided),
     ("contact.only_group_0", grey_scripts::what_has_a_quorum_serves),
     ("setup.not_fetched", grey_scripts::what_has_a_quorum_serves),

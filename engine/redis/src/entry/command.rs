@@ -80,8 +80,8 @@ pub enum Command<'a> {
     Prune { ms: u64, keys: List<'a> },
     /// Advances the group's clock. A leader proposes it when a key expires.
     Time { ms: u64 },
-    /// The same, but it removes only the expired keys of a range of deadlines or of keys, which may be empty. It needs feature level 4.
-    /// The positions of keys have the number of their database as their space.
+    /// The same, but it removes all expired keys of a range of deadlines or of keys, which may be empty, and answers their number.
+    /// The positions of keys have the number of their database as their space. It needs feature level 4.
     Expire { ms: u64, range: Range<Position> },
     /// The group's time is `ms`, and runs `ahead_ms` ahead of the wall clock from here on. It needs feature level 3.
     Shift { ms: u64, ahead_ms: u64 },

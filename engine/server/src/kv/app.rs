@@ -443,16 +443,12 @@ impl Kv {
                 return None;
             }
             let others = || (self.due_ms_without_keys() <= unix_ms).then(time);
-            return if self.has_cold_expiry() {
-                self.choose_cold_expiry(unix_ms).or_else(others)
-            } else {
-                Some(time())
-            };
+            return self.choose_removal(unix_ms).or_else(others);
         };
         // The queries of a transaction that only reads may meet any key, as a time entry does.
         let request = match Step::decode(request).map(|step| step.action) {
             Some(StepAction::Bounded { command, .. }) => command,
-            Some(StepAction::Lock { needs: [_, ..], .. }) => &time(),
+            Some(StepAction::Lock { needs: [_, ..], .. }) => &Command::Time { ms: unix_ms }.to_vec(),
             _ => request,
         };
         self.choose_eviction(unix_ms)
@@ -460,13 +456,10 @@ impl Kv {
             .or_else(|| {
                 (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(|| {
                     let removal = match Command::decode(request) {
-                        Ok(Command::Time { .. }) => self.choose_expiries(unix_ms),
-                        Ok(Command::Expire { .. }) => None,
+                        Ok(Command::Expire { .. }) => self.choose_expiries(unix_ms),
+                        _ if runtime::mutant!("expiry.yields_to_requests") => None,
                         // Under steady requests a group is never idle.
-                        _ if self.has_cold_expiry() && !runtime::mutant!("expiry.yields_to_requests") => {
-                            self.choose_cold_expiry(unix_ms)
-                        }
-                        _ => None,
+                        _ => self.choose_removal(unix_ms),
                     };
                     removal.unwrap_or_else(time)
                 })
@@ -539,7 +532,7 @@ impl Kv {
         }
         *self.group.decider.borrow_mut() = decider;
         let to_command = |redis::Decided { reply, entry, published }| match entry
-            .map(|entry| self.without_cold_removals(entry))
+            .map(|entry| self.without_removals(entry))
         {
             Some(command) if self.has_neighbours() => {
                 Decided::Write { command: self.bounded(command), reply, published }

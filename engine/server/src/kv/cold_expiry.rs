@@ -1,15 +1,10 @@
-//! Expiry while some blocks of a group are not resident. A [`Command::Time`] would then hold up the group for a block of each run for
-//! each of its keys. So the leader has the blocks loaded first, and names a range whose blocks it has in a [`Command::Expire`].
+//! Expiry while some blocks of a group are not resident. An entry would then hold up the group for a block of each run for
+//! each of its keys. So the leader has the blocks loaded first, and [names a range](super::time_entries) whose blocks it has.
 //!
 //! It follows the deadlines, which name keys all over the files. Once that has cost as much as a scan of all keys, it scans: it
 //! takes the keys in their own order. The deadlines then find little left. So a backlog costs at most about two scans.
-//!
-//! An entry that evicts keys or prunes hashes spares all expired keys meanwhile.
 
 use std::ops::Range;
-
-use node::base::level::RANGED_EXPIRY;
-use redis::Command;
 
 use super::expiry::{REMOVED_MAX, ROUNDS_MAX};
 use super::hash::Position;
@@ -28,7 +23,7 @@ pub(super) struct ColdExpiry {
     spent_steps: usize,
     /// Where the scan goes on, if one is under way.
     scan: Option<Position>,
-    patience: Patience,
+    pub(super) patience: Patience,
 }
 
 /// Counts the loads of blocks in a row after which a choice came no further. The cache may be too small to keep what it needs.
@@ -55,66 +50,29 @@ fn moved(range: Range<Position>, start: Position) -> Range<Position> {
 }
 
 impl Kv {
-    /// Whether its leader is to name ranges. Beside a lasting lock it names none, since they could not pass that key's deadline.
+    /// Whether its leader has the blocks of expired keys loaded first. Beside a lasting lock it does not, since its ranges could not pass
+    /// that key's deadline.
     pub(super) fn has_cold_expiry(&self) -> bool {
         self.store.may_miss()
-            && self.tuning.level >= RANGED_EXPIRY.needs
+            && self.names_ranges()
             && !self.store.is_resident()
             && self.spared_keys().is_none()
-            && !runtime::mutant!("expiry.holds_up_group")
     }
 
-    /// The entry that advances the time for a request.
-    pub(super) fn time_entry(&self, ms: u64) -> Vec<u8> {
-        let range = Position::DEADLINES..Position::DEADLINES;
-        if self.has_cold_expiry() { Command::Expire { ms, range } } else { Command::Time { ms } }.to_vec()
-    }
-
-    /// A decided entry, in that form if it only advances the time.
-    #[inline]
-    pub(super) fn without_cold_removals(&self, entry: Vec<u8>) -> Vec<u8> {
-        if self.store.may_miss()
-            && let Ok(Command::Time { ms }) = Command::decode(&entry)
-        {
-            return self.time_entry(ms);
-        }
-        entry
-    }
-
-    /// Whether an entry is to spare all expired keys, because it would wait for their blocks besides its own work.
-    #[inline]
-    pub(super) fn defers_expiry(&self, entry: &[u8]) -> bool {
-        let is_due = |ms: u64| self.databases.first_due.deadline_ms() <= ms.max(self.databases.now_ms);
-        self.has_cold_expiry()
-            && matches!(Command::decode(entry), Ok(Command::Evict { ms, .. } | Command::Prune { ms, .. }) if is_due(ms))
-            && !runtime::mutant!("expiry.joins_evictions")
-    }
-
-    /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
-    pub(super) fn choose_cold_expiry(&self, ms: u64) -> Option<Vec<u8>> {
-        let now_ms = ms.max(self.databases.now_ms);
-        if self.databases.first_due.deadline_ms() > now_ms {
-            return None;
-        }
-        let mut state = self.group.cold_expiry.get();
+    /// The next range whose blocks are resident. It is empty if they must be loaded first.
+    pub(super) fn cold_range(&self, state: &mut ColdExpiry, now_ms: u64) -> Range<Position> {
         let scan_steps = usize::try_from(self.store.file_items()).unwrap_or(usize::MAX).max(self.len());
         if state.spent_steps > scan_steps.max(STEPS_MAX) && !runtime::mutant!("expiry.never_scans") {
             (state.spent_steps, state.scan) = (0, Some(Position::slot_start(0)));
         }
         let keys = state.scan.and_then(|from| self.keys_from(from));
-        let range = match keys.and_then(|keys| Some((keys.start, self.stored_range(&keys)?))) {
+        match keys.and_then(|keys| Some((keys.start, self.stored_range(&keys)?))) {
             Some((start, stored)) => moved(stored.start..self.end_of_scanned(stored, now_ms), start),
             None => {
                 let (end, steps) = self.end_of_deadlines(now_ms);
                 (state.spent_steps, state.scan) = (state.spent_steps + steps, None);
                 self.databases.first_due..end
             }
-        };
-        let is_starved = state.patience.runs_out(self.store.loads(), range.is_empty());
-        self.group.cold_expiry.set(if is_starved { ColdExpiry::default() } else { state });
-        match range {
-            _ if is_starved => Some(Command::Time { ms }.to_vec()),
-            range => (!range.is_empty()).then(|| Command::Expire { ms, range }.to_vec()),
         }
     }
 
@@ -212,6 +170,7 @@ impl Kv {
 #[cfg(test)]
 mod tests {
     use node::app::App;
+    use redis::Command;
     use redis::cross_group::{Claim, Spared, Step, StepAction, lock_number};
 
     use super::*;
@@ -269,8 +228,9 @@ mod tests {
         assert_eq!([0, 1].map(|db| kv.databases.space(db)), [1, 0]);
         kv.group.cold_expiry.set(ColdExpiry { scan: Some(Position::slot_start(0)), ..ColdExpiry::default() });
         for left in [[1, 101], [1, 1]] {
-            let entry = kv.choose_cold_expiry(first_ms + 500).unwrap();
-            kv.execute(&Command::decode(&entry).unwrap(), &mut Vec::new());
+            let ms = first_ms + 500;
+            let range = kv.cold_range(&mut kv.group.cold_expiry.get(), ms);
+            kv.execute(&Command::Expire { ms, range }, &mut Vec::new());
             assert_eq!(lens(kv), left);
         }
     }

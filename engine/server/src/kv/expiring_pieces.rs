@@ -35,6 +35,7 @@ impl Kv {
         self.group.bundled_at_ms.filter(|ms| self.tuning.now_ms <= ms + BUNDLES_LAST_MS)?;
         (self.slots() == (0..redis::SLOT_COUNT)
             && !node::app::Locks::is_any_held(self)
+            && !self.has_cold_expiry()
             && self.tuning.settings.events == Default::default())
         .then_some(())?;
         let (mut sections, mut count) = (vec![Vec::new(); PARTITIONS], 0);

@@ -12,8 +12,8 @@ use super::hash::Position;
 use super::machine::Kv;
 use super::parts::Owned;
 
-/// The most expired keys that one time entry of the log removes, which takes under a millisecond. The leader appends
-/// further time entries while expired keys are left.
+/// The most expired keys that an entry without a range removes, which takes under a millisecond. The leader appends
+/// further entries while expired keys are left.
 pub(super) const REMOVED_MAX: usize = 512;
 
 /// The most keys of an emptied database that one slice of background work frees.
@@ -101,6 +101,7 @@ impl Kv {
                 |_| (),
             );
             self.databases.note_due(deadline);
+            self.group.added_deadlines += 1;
             self.eviction.sampling.note_deadline(deadline);
         }
     }
@@ -155,12 +156,21 @@ impl Kv {
         expires || looked.is_err() || has_patterns || !names_keys && !counts
     }
 
-    /// Some keys that have expired by `now_ms`, in order of deadline, and the first deadline that may be left. No deadline from `end` on is read.
-    fn expired(&self, now_ms: u64, spared: Option<&Spared>, end: Position) -> (Vec<Expired>, Position) {
+    /// Keys that have expired by `now_ms`, in order of deadline, and the first deadline that may be left. They are all whose deadlines lie
+    /// before `end`, or without an end those of the first few deadlines.
+    fn expired(
+        &self,
+        now_ms: u64,
+        spared: Option<&Spared>,
+        end: Option<Position>,
+    ) -> (Vec<Expired>, Position) {
+        let takes_all = end.is_some() && !runtime::mutant!("expiry.counts_left_over_deadlines");
+        let (removed_max, end) =
+            (if takes_all { usize::MAX } else { REMOVED_MAX }, end.unwrap_or(Position::END));
         let (mut removed, mut expired, mut first_spared) = (0, Vec::new(), None);
         for (deadline, of, _) in self.briefs_until(self.databases.first_due, Bound::Excluded(&end.to_saved()))
         {
-            if deadline.deadline_ms() > now_ms || removed >= REMOVED_MAX {
+            if deadline.deadline_ms() > now_ms || removed >= removed_max {
                 return (expired, first_spared.unwrap_or(deadline));
             }
             let Some((position, _)) = Position::from_saved(of) else { continue };
@@ -228,12 +238,14 @@ impl Kv {
         spared: Option<&Spared>,
         range: Option<&Range<Position>>,
     ) -> (Vec<Expired>, Option<Position>) {
-        let (first_due, end) = (self.databases.first_due, range.map_or(Position::END, |range| range.end));
+        let (first_due, end) = (self.databases.first_due, range.map(|range| range.end));
         match range {
             Some(keys) if keys.start < Position::DEADLINES => {
                 (self.expired_within(keys, now_ms, spared), None)
             }
-            _ if first_due.deadline_ms() > now_ms || first_due >= end => (Vec::new(), None),
+            _ if first_due.deadline_ms() > now_ms || end.is_some_and(|end| first_due >= end) => {
+                (Vec::new(), None)
+            }
             _ => {
                 let (expired, next) = self.expired(now_ms, spared, end);
                 (expired, Some(next))
@@ -246,19 +258,21 @@ impl Kv {
         self.due(removed_until_ms(now_ms.max(self.databases.now_ms), spared), spared, range);
     }
 
-    /// Removes some expired keys, and the stages that have lapsed.
-    pub(super) fn remove_due(&mut self, range: Option<&Range<Position>>) {
+    /// Removes some expired keys, and the stages that have lapsed. Returns the number of those keys.
+    pub(super) fn remove_due(&mut self, range: Option<&Range<Position>>) -> u64 {
         let now_ms = self.databases.now_ms;
         let until_ms = removed_until_ms(now_ms, self.group.spared.as_ref());
         let (expired, next) = self.due(until_ms, self.group.spared.as_ref(), range);
         if let Some(next) = next {
-            self.databases.first_due = next;
-            self.group.has_only_spared =
-                range.is_none() && expired.is_empty() && next.deadline_ms() <= until_ms;
+            (self.databases.first_due, self.group.added_deadlines) = (next, 0);
+            let has_seen_all = range.is_none_or(|range| range.end.deadline_ms() > until_ms);
+            self.group.has_only_spared = has_seen_all && expired.is_empty() && next.deadline_ms() <= until_ms;
         }
         self.follow_cold_expiry(range);
+        let before = self.statistics.expired_total;
         self.remove_keys(expired);
         self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
+        self.statistics.expired_total - before
     }
 
     fn remove_keys(&mut self, expired: Vec<Expired>) {

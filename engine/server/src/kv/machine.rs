@@ -78,6 +78,8 @@ pub(super) struct OfGroup {
     pub(super) spared: Option<redis::cross_group::Spared>,
     /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
     pub(super) has_only_spared: bool,
+    /// The deadlines that keys have been given since the last removal. That decides only how far the next one reaches.
+    pub(super) added_deadlines: usize,
     pub(super) cold_expiry: Cell<ColdExpiry>,
     /// How long its leader has waited for the blocks of hashes to prune.
     pub(super) cold_pruning: Cell<Patience>,
@@ -199,8 +201,7 @@ impl Kv {
             }
             Command::Expire { ms, range } => {
                 redis::Keyspace::advance(self, *ms);
-                self.remove_due(Some(range));
-                reply::ok(out);
+                reply::integer(out, self.remove_due(Some(range)).cast_signed());
                 true
             }
             Command::Shift { ms, ahead_ms } => {

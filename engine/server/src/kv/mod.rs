@@ -36,6 +36,7 @@ mod share;
 mod stages;
 #[cfg(test)]
 pub(crate) mod tests;
+mod time_entries;
 mod usage;
 mod walking;
 mod watches;

@@ -246,6 +246,14 @@ pub fn stamp(command: &mut [u8], unix_ms: u64) -> bool {
     true
 }
 
+/// The time of an entry that is a [`Command::Time`].
+#[inline]
+#[doc(hidden)]
+pub fn time_of(entry: &[u8]) -> Option<u64> {
+    let [op::TIME, ms @ ..] = entry else { return None };
+    ms.try_into().ok().map(u64::from_le_bytes)
+}
+
 /// Several calls as one command.
 pub fn encode_batch<'a>(calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
     encode_calls(&[op::BATCH, 0, 0, 0, 0, 0, 0, 0, 0], calls)

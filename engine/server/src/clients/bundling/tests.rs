@@ -144,7 +144,8 @@ fn no_reply_and_no_state_depends_on_bundles_or_on_the_number_of_workers() {
             };
             packed.unpack(replies, compare).unwrap();
         }
-        let time = Command::Time { ms: u64::from(3 * step + 2) }.to_vec();
+        let range = redis::Position::DEADLINES..redis::Position::END;
+        let time = Command::Expire { ms: u64::from(3 * step + 2), range }.to_vec();
         let due = parallel
             .decide(u64::from(3 * step + 2), Matter::Due(Some(&time)))
             .pop()

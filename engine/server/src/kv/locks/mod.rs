@@ -278,7 +278,7 @@ impl Kv {
             && (self.group.has_only_spared || self.spared_keys().is_none())
     }
 
-    /// An entry of the leader, in a form that removes no locked key, and no expired key that may be cold.
+    /// An entry of the leader, in a form that removes no locked key, and from level 4 on no expired key outside a range.
     pub(super) fn bounded(&self, entry: Vec<u8>) -> Vec<u8> {
         let beside_locks = |since_ms| self.spared_keys().map_or(Spared::After(since_ms), Spared::Keys);
         let (since_ms, defers) = (self.locked_since_ms(), self.defers_expiry(&entry));

@@ -10,6 +10,7 @@ use crate::base::level::Level;
 use crate::members::Command;
 use crate::request::control::{Control, ControlAnswer, fence_answer};
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
+use crate::shard::groups::leader::AwaitedSuccessor;
 use crate::shard::groups::replica::ReplicasWaiter;
 
 /// How long a command of the shard itself may take.
@@ -61,7 +62,7 @@ impl<D: Disk> Intake<'_, D> {
         let waits = self.peers.would_stall(node, replica.group())
             && replica.raft().status().followers.iter().any(is_voter);
         replica.as_leader().awaited_successor =
-            waits.then_some((node, Time(self.turn.now.0 + SUCCESSOR_WAIT_US)));
+            waits.then_some(AwaitedSuccessor { node, lapses_at: Time(self.turn.now.0 + SUCCESSOR_WAIT_US) });
         if waits {
             tracing::info!(group = %replica.group(), to = %node, "a transfer waits until that node is there and has caught up");
             self.groups.preferences.add(number);

@@ -27,12 +27,19 @@ pub(crate) struct Leader {
     /// The incarnation of each follower's disk when this leader first met it.
     disks: Vec<(NodeId, u64)>,
     succession: Succession,
-    /// The node that an operator has made the next leader, while that catches up, and when the order lapses.
-    pub(crate) awaited_successor: Option<(NodeId, Time)>,
+    pub(crate) awaited_successor: Option<AwaitedSuccessor>,
     /// It reports its voters to group 0 no earlier than this.
     reports_at: Time,
     /// It has sent a bulletin.
     is_announced: bool,
+}
+
+/// The node that an operator has made the next leader, while that is away or catches up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AwaitedSuccessor {
+    pub(crate) node: NodeId,
+    /// From this time on the order is void.
+    pub(crate) lapses_at: Time,
 }
 
 /// Whether the application's locks judge requests.

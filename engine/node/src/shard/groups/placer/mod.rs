@@ -6,8 +6,9 @@ pub(super) mod preferences;
 
 use std::time::Duration;
 
-use raft::{FollowerState, FollowerStatus, NodeId, Time};
+use raft::{FollowerState, FollowerStatus, NodeId};
 
+use super::leader::AwaitedSuccessor;
 use super::{Groups, Replica};
 use crate::base::level::CHECKUPS;
 use crate::base::placement::preferred_leader;
@@ -112,9 +113,9 @@ impl Placer<'_> {
     }
 
     /// Makes the transfer that an operator has asked for once `node` could lead, unless it has lapsed by then.
-    fn await_successor(&mut self, number: usize, (node, lapses_at): (NodeId, Time)) {
+    fn await_successor(&mut self, number: usize, AwaitedSuccessor { node, lapses_at }: AwaitedSuccessor) {
         let replica = &mut self.groups.replicas[number];
-        if self.turn.now >= lapses_at {
+        if self.turn.now >= lapses_at && !runtime::mutant!("transfer.never_lapses") {
             replica.as_leader().awaited_successor = None;
             tracing::warn!(group = %replica.group(), to = %node, "a transfer has lapsed, since that node is away or has not caught up");
         } else if could_lead(replica, self.peers, node) && !self.peers.would_stall(node, replica.group()) {

@@ -1,0 +1,155 @@
+//! The entries by which a leader advances its group's time and removes expired keys.
+//!
+//! A [`Command::Time`] removes the keys of the next 512 deadlines. Some deadlines are left from overwritten values, and replicas
+//! differ in those. So from level 4 on the leader names a range in a [`Command::Expire`], and every replica removes all expired keys in it.
+
+use std::ops::{Bound, Range};
+
+use node::base::level::RANGED_EXPIRY;
+use redis::Command;
+
+use super::cold_expiry::ColdExpiry;
+use super::expiry::REMOVED_MAX;
+use super::hash::Position;
+use super::machine::Kv;
+
+/// The most deadlines in the range of one entry, which take a few milliseconds.
+const DEADLINES_MAX: usize = 4096;
+
+impl Kv {
+    /// Whether its leader names the range of each removal.
+    pub(super) fn names_ranges(&self) -> bool {
+        self.tuning.level >= RANGED_EXPIRY.needs
+    }
+
+    /// The entry that advances the time. From level 4 on it removes no key.
+    pub(super) fn time_entry(&self, ms: u64) -> Vec<u8> {
+        let range = Position::DEADLINES..Position::DEADLINES;
+        if self.names_ranges() { Command::Expire { ms, range } } else { Command::Time { ms } }.to_vec()
+    }
+
+    /// A decided entry, in that form if it only advances the time.
+    #[inline]
+    pub(super) fn without_removals(&self, entry: Vec<u8>) -> Vec<u8> {
+        redis::codec::time_of(&entry).map_or(entry, |ms| self.time_entry(ms))
+    }
+
+    /// Whether an entry is to spare all expired keys. One that evicts keys or prunes hashes names no range for them.
+    #[inline]
+    pub(super) fn defers_expiry(&self, entry: &[u8]) -> bool {
+        self.names_ranges()
+            && matches!(Command::decode(entry), Ok(Command::Evict { .. } | Command::Prune { .. }))
+            && !runtime::mutant!("expiry.joins_evictions")
+    }
+
+    /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
+    pub(super) fn choose_removal(&self, ms: u64) -> Option<Vec<u8>> {
+        let now_ms = ms.max(self.databases.now_ms);
+        if self.databases.first_due.deadline_ms() > now_ms {
+            return None;
+        }
+        if !self.names_ranges() {
+            return Some(self.time_entry(ms));
+        }
+        let (mut state, next) = (self.group.cold_expiry.get(), || self.due_deadlines(now_ms));
+        let mut range = match self.has_cold_expiry() {
+            _ if runtime::mutant!("expiry.holds_up_group") => Some(Position::DEADLINES..Position::END),
+            true => Some(self.cold_range(&mut state, now_ms)).filter(|range| !range.is_empty()),
+            false => self.store.resident_only(next).ok(),
+        };
+        if state.patience.runs_out(self.store.loads(), range.is_none()) {
+            (state, range) = (ColdExpiry::default(), Some(self.store.waiting(next)));
+        }
+        self.group.cold_expiry.set(state);
+        range.map(|range| Command::Expire { ms, range }.to_vec())
+    }
+
+    /// The range of the next deadlines that are due. It grows with the deadlines that writes have added, so that the removals keep up,
+    /// and with the locked keys, which stay.
+    fn due_deadlines(&self, now_ms: u64) -> Range<Position> {
+        let first = self.databases.first_due;
+        let locked = self.spared_keys().map_or(0, |locked| locked.numbers.len());
+        let count = (REMOVED_MAX + self.group.added_deadlines).min(DEADLINES_MAX) + locked;
+        let deadlines = self.briefs_until(first, Bound::Excluded(&Position::END.to_saved()));
+        let end = deadlines.enumerate().find_map(|(before, (deadline, ..))| {
+            (deadline.deadline_ms() > now_ms || before >= count && deadline > first).then_some(deadline)
+        });
+        first..end.unwrap_or(Position::END)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::app::{App, Matter};
+    use redis::List;
+
+    use super::*;
+    use crate::kv::tests::fixture::FakeCluster;
+
+    const KEYS: u64 = 6000;
+
+    /// A group whose keys expire one after the other, and a time at which all have. `left_over` deadlines of older values come first.
+    fn expiring(left_over: u64) -> (FakeCluster, u64) {
+        let mut cluster = FakeCluster::new(1, redis::Redirect::Proxy).at_level(4);
+        (0..KEYS).for_each(|key| drop(cluster.line(&format!("SET {key} v PX {}", 1000 + key))));
+        let kv = &mut cluster.groups[0];
+        let first_ms = kv.databases.first_due.deadline_ms();
+        for key in 0..left_over {
+            let position = kv.databases.position(0, key.to_string().as_bytes());
+            kv.change_deadline(position, None, (first_ms - 1).try_into().ok());
+        }
+        kv.group.added_deadlines = 0;
+        (cluster, first_ms + KEYS)
+    }
+
+    #[test]
+    fn replicas_remove_the_same_keys_whichever_has_left_over_deadlines() {
+        for left_over in [[0, 2000], [2000, 0], [100, 600]] {
+            let [(mut leader, ms), (mut follower, _)] = left_over.map(expiring);
+            let (leader, follower) = (&mut leader.groups[0], &mut follower.groups[0]);
+            while let Some(entry) = leader.choose_removal(ms) {
+                let before = leader.len();
+                for kv in [&mut *leader, &mut *follower] {
+                    kv.replay(raft::Index(1), &entry).unwrap();
+                }
+                assert_eq!(leader.len(), follower.len(), "{left_over:?}");
+                assert!(before - leader.len() <= REMOVED_MAX);
+            }
+            assert_eq!(follower.all_from(Position::slot_start(0)).count(), 0, "the deadlines go too");
+        }
+    }
+
+    #[test]
+    fn an_entry_removes_as_many_more_keys_as_writes_have_given_deadlines() {
+        let (mut cluster, ms) = expiring(0);
+        for (writes, removed) in [(0, 512), (300, 812), (4000, 4096), (0, 512)] {
+            (0..writes).for_each(|key| drop(cluster.line(&format!("SET new{writes}.{key} v EX 999"))));
+            let (kv, mut reply) = (&mut cluster.groups[0], Vec::new());
+            let entry = kv.choose_removal(ms).unwrap();
+            kv.execute(&Command::decode(&entry).unwrap(), &mut reply);
+            assert_eq!(reply, format!(":{removed}\r\n").as_bytes());
+        }
+    }
+
+    #[test]
+    fn only_an_entry_with_a_range_removes_expired_keys() {
+        let (mut cluster, ms) = expiring(0);
+        let (kv, keys) = (&mut cluster.groups[0], || List::slice(&[]));
+        let entries = [
+            kv.bounded(Command::Evict { ms, is_volatile: false, keys: keys() }.to_vec()),
+            kv.bounded(Command::Prune { ms, keys: keys() }.to_vec()),
+            kv.without_removals(Command::Time { ms }.to_vec()),
+        ];
+        for entry in entries {
+            kv.replay(raft::Index(1), &entry).unwrap();
+            assert_eq!((kv.databases.now_ms, kv.len() as u64), (ms, KEYS));
+        }
+    }
+
+    #[test]
+    fn below_level_4_a_leader_proposes_the_released_entry() {
+        let (cluster, ms) = expiring(0);
+        let due = cluster.at_level(3).groups[0].decide(ms, Matter::Due(None)).pop().unwrap();
+        assert_eq!(due.into_command(), Some(Command::Time { ms }.to_vec()));
+    }
+}
