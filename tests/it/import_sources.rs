@@ -206,6 +206,23 @@ fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
 }
 
 #[test]
+fn an_import_names_the_eviction_of_the_key_that_counts_its_batches() {
+    let Some(redis) = Redis::start() else { return };
+    let (cluster, logs) = (one_node(1), data_dir().expect("a directory"));
+    let (source, target) = (&mut connect(redis.address()), &mut connect(cluster.address(1)));
+    lines(source, "CONFIG SET repl-diskless-sync no; SET first 1");
+    let mut import = follow(&cluster, &format!("redis://{}", redis.address()), logs.path());
+    lines(target, "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
+    let is_empty = || target.line("DBSIZE").is_ok_and(|count| count == Value::Integer(0));
+    assert!(poll::until(Instant::now() + PATIENCE, is_empty), "the cluster evicts all keys");
+    lines(target, "CONFIG SET maxmemory 0");
+    lines(source, "SET second 2");
+    assert_exits(&mut import, 1);
+    let said = import.explain("");
+    assert!(said.contains("; the cluster has evicted keys") && !said.contains("can switch"), "{said}");
+}
+
+#[test]
 fn the_users_of_an_acl_file_are_imported_as_redis_reads_them() {
     let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
     let import = |text: &str| {
