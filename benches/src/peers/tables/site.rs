@@ -177,14 +177,18 @@ pub(super) fn wait(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Resul
 }
 
 /// Waits for four seconds in which some processes write next to nothing, so that their flushes and compactions have ended.
-pub(super) fn await_compactions(processes: &[u32]) -> Result<()> {
+/// Returns when those seconds began.
+pub(super) fn await_compactions(processes: &[u32]) -> Result<Instant> {
     let written = || processes.iter().copied().map(host::disk_bytes).sum::<Result<u64>>();
-    let rests = || {
-        let before = written()?;
-        pause(4);
-        Ok(written()? - before < 1 << 20)
-    };
-    wait("the end of compactions", rests).map(drop)
+    let (mut before, mut since) = (written()?, Instant::now());
+    wait("the end of compactions", || {
+        let bytes = written()?;
+        if bytes - before >= 1 << 20 {
+            (before, since) = (bytes, Instant::now());
+        }
+        Ok(since.elapsed() >= Duration::from_secs(4))
+    })?;
+    Ok(since)
 }
 
 pub(super) fn largest(figures: &[f64]) -> f64 {

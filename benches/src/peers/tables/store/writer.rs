@@ -99,10 +99,14 @@ impl Target {
         let (written, cpu, began) =
             (host::disk_bytes(self.process)?, host::cpu_time(self.process)?, Instant::now());
         let ((bytes, longest), waits) = self.beside_reader(|| writes.send(&mut client, numbers))?;
-        add("MiB a second", bytes / f64::from(1 << 20) / began.elapsed().as_secs_f64());
+        let rate_until = |end: Instant| bytes / f64::from(1 << 20) / (end - began).as_secs_f64();
+        add("MiB a second", rate_until(Instant::now()));
+        add("the same until compactions end", rate_until(await_compactions(&[self.process])?));
         add("longest write in ms", millis(longest));
+        longest_log_write_ms(&mut client)?
+            .into_iter()
+            .for_each(|ms| add("longest sync of the log so far, in ms", ms));
         waits.rows().into_iter().for_each(|(row, figure)| add(row, figure));
-        await_compactions(&[self.process])?;
         add("bytes written per byte", (host::disk_bytes(self.process)? - written) as f64 / bytes);
         add(
             "seconds of CPU per GiB",
@@ -144,6 +148,13 @@ impl Target {
     pub(super) fn disk_bytes(&self, ending: &str) -> f64 {
         bytes_below(&self.dir, ending) as f64
     }
+}
+
+/// The longest time in which the disk has made a write to a node's log durable. `None`: the server is no ringraft.
+fn longest_log_write_ms(client: &mut Client) -> Result<Option<f64>> {
+    let info = client.line("INFO everything")?.text().unwrap_or_default();
+    let us = info.lines().find_map(|line| line.strip_prefix("ringraft_log_write_us_max:")?.parse().ok());
+    Ok(us.map(|us| millis(Duration::from_micros(us))))
 }
 
 /// A file that is removed meanwhile counts as empty.
