@@ -689,7 +689,7 @@ pub fn a_mass_expiry_goes_on_under_steady_evictions(mut random: Rng, trace: Trac
 }
 
 /// Keys lose their deadlines while only one replica has them on disk, so that it keeps a thousand deadlines more. Other keys expire
-/// just behind those. The witness checks that each entry removes as many keys on every replica.
+/// among those. The witness checks that each entry removes as many keys on every replica.
 pub fn left_over_deadlines_delay_no_removal(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);

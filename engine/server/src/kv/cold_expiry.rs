@@ -53,10 +53,12 @@ impl Kv {
     /// Whether its leader has the blocks of expired keys loaded first. Beside a lasting lock it does not, since its ranges could not pass
     /// that key's deadline.
     pub(super) fn has_cold_expiry(&self) -> bool {
-        self.store.may_miss()
-            && self.names_ranges()
-            && !self.store.is_resident()
-            && self.spared_keys().is_none()
+        self.has_cold_blocks() && self.names_ranges() && self.spared_keys().is_none()
+    }
+
+    /// Whether some of its blocks are not resident.
+    pub(super) fn has_cold_blocks(&self) -> bool {
+        self.store.may_miss() && !self.store.is_resident()
     }
 
     /// The next range whose blocks are resident. It is empty if they must be loaded first.

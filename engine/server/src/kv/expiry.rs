@@ -11,6 +11,7 @@ use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
 use super::parts::Owned;
+use super::time_entries::LastRemoval;
 
 /// The most expired keys that an entry without a range removes, which takes under a millisecond. The leader appends
 /// further entries while expired keys are left.
@@ -101,7 +102,7 @@ impl Kv {
                 |_| (),
             );
             self.databases.note_due(deadline);
-            self.group.added_deadlines += 1;
+            self.statistics.deadlines += 1;
             self.eviction.sampling.note_deadline(deadline);
         }
     }
@@ -264,15 +265,27 @@ impl Kv {
         let until_ms = removed_until_ms(now_ms, self.group.spared.as_ref());
         let (expired, next) = self.due(until_ms, self.group.spared.as_ref(), range);
         if let Some(next) = next {
-            (self.databases.first_due, self.group.added_deadlines) = (next, 0);
-            let has_seen_all = range.is_none_or(|range| range.end.deadline_ms() > until_ms);
-            self.group.has_only_spared = has_seen_all && expired.is_empty() && next.deadline_ms() <= until_ms;
+            let end = range.map_or(Position::END, |range| range.end);
+            self.databases.first_due = if next == end { self.deadline_from(end) } else { next };
+            self.group.last_removal = LastRemoval {
+                reached: Some(end.min(Position::deadline(until_ms, Position::slot_start(0)))),
+                has_only_spared: expired.is_empty()
+                    && (next.deadline_ms()..end.deadline_ms()).contains(&until_ms),
+                deadlines_before: self.statistics.deadlines,
+            };
         }
         self.follow_cold_expiry(range);
         let before = self.statistics.expired_total;
         self.remove_keys(expired);
         self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
         self.statistics.expired_total - before
+    }
+
+    /// The first deadline from `start` on, or `start` while blocks may be cold. So no later walk passes the deleted ones before it again.
+    fn deadline_from(&self, start: Position) -> Position {
+        let find = || self.briefs_until(start, Bound::Excluded(&Position::END.to_saved())).next();
+        let found = (start < Position::END && !self.has_cold_blocks()).then(|| self.store.if_resident(find));
+        found.flatten().map_or(start, |found| found.map_or(Position::END, |(deadline, ..)| deadline))
     }
 
     fn remove_keys(&mut self, expired: Vec<Expired>) {

@@ -13,6 +13,7 @@ use super::moving::Export;
 use super::parts::Sweep;
 use super::recent_keys::RecentKeys;
 use super::round::Round;
+use super::time_entries::LastRemoval;
 use super::watches::Watches;
 use net::resp::reply;
 use node::app::bundle::Bundle;
@@ -76,10 +77,7 @@ pub(super) struct OfGroup {
     pub(super) saved_bytes_max: u64,
     /// The expired keys that the present entry leaves.
     pub(super) spared: Option<redis::cross_group::Spared>,
-    /// The last removal has found only locked keys. That decides only when a leader proposes the next one.
-    pub(super) has_only_spared: bool,
-    /// The deadlines that keys have been given since the last removal. That decides only how far the next one reaches.
-    pub(super) added_deadlines: usize,
+    pub(super) last_removal: LastRemoval,
     pub(super) cold_expiry: Cell<ColdExpiry>,
     /// How long its leader has waited for the blocks of hashes to prune.
     pub(super) cold_pruning: Cell<Patience>,
@@ -97,6 +95,8 @@ pub(super) struct Statistics {
     pub(super) expired_total: u64,
     /// Fields of hashes that were removed as they had expired.
     pub(super) expired_fields: u64,
+    /// Deadlines that keys were given.
+    pub(super) deadlines: usize,
     /// Queries that found their key, and queries that did not.
     pub(super) hits: Cell<u64>,
     pub(super) misses: Cell<u64>,

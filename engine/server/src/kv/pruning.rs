@@ -116,7 +116,7 @@ impl Kv {
         if !is_met {
             return None;
         }
-        let (own, is_cold) = (hashes.keys.len(), self.store.may_miss() && !self.store.is_resident());
+        let (own, is_cold) = (hashes.keys.len(), self.has_cold_blocks());
         let others_max = if is_cold { self.store.keys_ahead_max() } else { PRUNED_MAX };
         let _resident = self.store.resident_only(|| {
             let due = self.field_deadlines().take_while(|(at_ms, _)| *at_ms <= now_ms).take(others_max);

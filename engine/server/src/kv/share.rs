@@ -136,6 +136,7 @@ impl Kv {
             self.databases.merge(&share.databases, share.partitions);
             self.statistics.expired_total += share.statistics.expired_total;
             self.statistics.expired_fields += share.statistics.expired_fields;
+            self.statistics.deadlines += share.statistics.deadlines;
             *self.statistics.hits.get_mut() += share.statistics.hits.get();
             *self.statistics.misses.get_mut() += share.statistics.misses.get();
             self.notices.extend(share.notices);

@@ -3,7 +3,7 @@
 //! A [`Command::Time`] removes the keys of the next 512 deadlines. Some deadlines are left from overwritten values, and replicas
 //! differ in those. So from level 4 on the leader names a range in a [`Command::Expire`], and every replica removes all expired keys in it.
 
-use std::ops::{Bound, Range};
+use std::ops::Range;
 
 use node::base::level::RANGED_EXPIRY;
 use redis::Command;
@@ -15,6 +15,19 @@ use super::machine::Kv;
 
 /// The most deadlines in the range of one entry, which take a few milliseconds.
 const DEADLINES_MAX: usize = 4096;
+/// In the choice of a range a deadline counts as this many deleted ones.
+const DEADLINE_STEPS: usize = 4;
+
+/// What the last removal by deadlines has met. It guides the choice of the next, and no effect of an entry depends on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LastRemoval {
+    /// Only locked keys have a deadline before this one.
+    pub(super) reached: Option<Position>,
+    /// All keys that were due were locked.
+    pub(super) has_only_spared: bool,
+    /// The number of deadlines that keys had been given until then.
+    pub(super) deadlines_before: usize,
+}
 
 impl Kv {
     /// Whether its leader names the range of each removal.
@@ -64,17 +77,27 @@ impl Kv {
         range.map(|range| Command::Expire { ms, range }.to_vec())
     }
 
-    /// The range of the next deadlines that are due. It grows with the deadlines that writes have added, so that the removals keep up,
-    /// and with the locked keys, which stay.
+    /// The range of the next deadlines that are due. Among resident keys it grows with the deadlines that writes have added, so that the
+    /// removals keep up.
     fn due_deadlines(&self, now_ms: u64) -> Range<Position> {
-        let first = self.databases.first_due;
-        let locked = self.spared_keys().map_or(0, |locked| locked.numbers.len());
-        let count = (REMOVED_MAX + self.group.added_deadlines).min(DEADLINES_MAX) + locked;
-        let deadlines = self.briefs_until(first, Bound::Excluded(&Position::END.to_saved()));
-        let end = deadlines.enumerate().find_map(|(before, (deadline, ..))| {
-            (deadline.deadline_ms() > now_ms || before >= count && deadline > first).then_some(deadline)
-        });
-        first..end.unwrap_or(Position::END)
+        let (first, LastRemoval { reached, deadlines_before, .. }) =
+            (self.databases.first_due, self.group.last_removal);
+        let added = if self.has_cold_blocks() {
+            0
+        } else {
+            self.statistics.deadlines.saturating_sub(deadlines_before)
+        };
+        let mut steps_left = (REMOVED_MAX + added).min(DEADLINES_MAX) * DEADLINE_STEPS;
+        // The deadline of a locked key stays the first.
+        let from =
+            reached.filter(|_| self.spared_keys().is_some()).map_or(first, |reached| reached.max(first));
+        for (deadline, _, brief) in self.briefs_and_tombstones(from..Position::END) {
+            if deadline.deadline_ms() > now_ms || steps_left == 0 && deadline > from {
+                return first..deadline;
+            }
+            steps_left = steps_left.saturating_sub(if brief.is_some() { DEADLINE_STEPS } else { 1 });
+        }
+        first..Position::END
     }
 }
 
@@ -98,7 +121,7 @@ mod tests {
             let position = kv.databases.position(0, key.to_string().as_bytes());
             kv.change_deadline(position, None, (first_ms - 1).try_into().ok());
         }
-        kv.group.added_deadlines = 0;
+        kv.statistics.deadlines = 0;
         (cluster, first_ms + KEYS)
     }
 
@@ -129,6 +152,19 @@ mod tests {
             kv.execute(&Command::decode(&entry).unwrap(), &mut reply);
             assert_eq!(reply, format!(":{removed}\r\n").as_bytes());
         }
+    }
+
+    #[test]
+    fn a_choice_passes_few_deleted_deadlines_and_its_entry_passes_the_rest() {
+        let (mut cluster, ms) = expiring(0);
+        // A store keeps tombstones once it has begun a flush.
+        let _image = cluster.groups[0].store.begin_flush();
+        (0..KEYS - 1).for_each(|key| drop(cluster.line(&format!("PERSIST {key}"))));
+        let kv = &mut cluster.groups[0];
+        let (first_ms, range) = (ms - KEYS, kv.due_deadlines(ms));
+        assert_eq!(range.end.deadline_ms() - first_ms, (REMOVED_MAX * DEADLINE_STEPS) as u64);
+        kv.execute(&Command::Expire { ms, range }, &mut Vec::new());
+        assert_eq!(kv.databases.first_due.deadline_ms(), ms - 1);
     }
 
     #[test]

@@ -275,7 +275,7 @@ impl Kv {
     pub(super) fn holds_removals_back(&self, due_ms: u64, unix_ms: u64) -> bool {
         self.locked_since_ms().is_some_and(|since_ms| since_ms < due_ms || since_ms + HELD_BACK_MS < unix_ms)
             && unix_ms < self.databases.now_ms + HELD_BACK_MS
-            && (self.group.has_only_spared || self.spared_keys().is_none())
+            && (self.group.last_removal.has_only_spared || self.spared_keys().is_none())
     }
 
     /// An entry of the leader, in a form that removes no locked key, and from level 4 on no expired key outside a range.
