@@ -451,7 +451,8 @@ impl Kv {
             Some(StepAction::Lock { needs: [_, ..], .. }) => &Command::Time { ms: unix_ms }.to_vec(),
             _ => request,
         };
-        self.choose_eviction(unix_ms)
+        self.choose_deferred_removal(request, unix_ms)
+            .or_else(|| self.choose_eviction(unix_ms))
             .or_else(|| self.choose_pruning(request, unix_ms))
             .or_else(|| {
                 (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(|| {

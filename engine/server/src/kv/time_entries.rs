@@ -55,6 +55,14 @@ impl Kv {
             && !runtime::mutant!("expiry.joins_evictions")
     }
 
+    /// The removal that is due before `request` because the last entry has spared all expired keys. So it takes turns with evictions.
+    pub(super) fn choose_deferred_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
+        let is_its_turn = self.group.has_deferred_expiry
+            && self.names_ranges()
+            && !matches!(Command::decode(request), Ok(Command::Expire { .. }));
+        is_its_turn.then(|| self.choose_removal(ms))?
+    }
+
     /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
     pub(super) fn choose_removal(&self, ms: u64) -> Option<Vec<u8>> {
         let now_ms = ms.max(self.databases.now_ms);
@@ -179,6 +187,20 @@ mod tests {
         for entry in entries {
             kv.replay(raft::Index(1), &entry).unwrap();
             assert_eq!((kv.databases.now_ms, kv.len() as u64), (ms, KEYS));
+        }
+    }
+
+    #[test]
+    fn evictions_and_removals_take_turns_before_requests() {
+        let (mut cluster, ms) = expiring(0);
+        cluster.line("CONFIG SET maxmemory 1 maxmemory-policy allkeys-random");
+        let (settings, kv) = (cluster.view.setup.settings, &mut cluster.groups[0]);
+        let request = Command::Get { key: b"absent" }.to_vec();
+        for turn in 0..4 {
+            kv.retune(redis::notice::Tuning { settings, dataset_bytes: 2, ..kv.tuning });
+            let entry = kv.decide(ms, Matter::Due(Some(&request))).pop().unwrap().into_command().unwrap();
+            assert_eq!(matches!(Command::decode(&entry), Ok(Command::Expire { .. })), turn % 2 == 1);
+            kv.replay(raft::Index(1), &entry).unwrap();
         }
     }
 
