@@ -268,6 +268,26 @@ mod tests {
     }
 
     #[test]
+    fn deadlines_of_overwritten_values_are_passed_without_a_wait_and_choose_no_key() {
+        let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
+        run(cluster, "SET lasting v; SET late v EX 9000; SET early v EX 8000");
+        let kv = &mut cluster.groups[0];
+        for at_ms in (1..=5000).map(|ms| kv.databases.now_ms + 100_000 + ms).collect::<Vec<_>>() {
+            let key = [&b"lasting"[..], b"late"][usize::from(at_ms % 2 == 0)];
+            kv.change_deadline(kv.databases.position(0, key), None, at_ms.try_into().ok());
+        }
+        let dataset_bytes = kv.counts.bytes();
+        run(cluster, &format!("CONFIG SET maxmemory {} maxmemory-policy volatile-ttl", dataset_bytes - 1));
+        let (settings, kv) = (cluster.view.setup.settings, &mut cluster.groups[0]);
+        kv.retune(Tuning { settings, dataset_bytes, ..kv.tuning });
+        let entry = (0..12).find_map(|_| kv.choose_eviction(0)).expect("each sample passes 512 deadlines");
+        assert_eq!(
+            entry,
+            Command::Evict { ms: 0, is_volatile: true, keys: List::slice(&[b"\0early"]) }.to_vec()
+        );
+    }
+
+    #[test]
     fn a_chosen_key_that_has_lost_its_deadline_stays() {
         let cluster = &mut FakeCluster::new(1, redis::Redirect::Proxy);
         run(cluster, "SET a v EX 9; SET b v EX 9; PERSIST a");

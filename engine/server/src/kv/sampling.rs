@@ -1,6 +1,7 @@
 //! The samples from which a leader chooses the keys to evict. A sample ends at its first missing block, and the next one goes on there.
 
 use std::cell::Cell;
+use std::num::NonZeroU64;
 use std::ops::Range;
 
 use redis::DATABASES;
@@ -21,6 +22,9 @@ const RETRY_MS: u64 = 50;
 const COLD_SAMPLES_MAX: u32 = 64;
 const STARVED_SAMPLE_KEYS: u64 = 64;
 
+/// The least number of deadlines in a sample, after one whose deadlines were all left from overwritten values.
+const PASSED_DEADLINES: u64 = 512;
+
 pub(super) type Candidate<'k> = (Position, &'k [u8], Weight);
 
 /// Where and when a leader takes its next sample.
@@ -29,8 +33,10 @@ pub(super) struct Sampling {
     /// The cursors at which it begins: in each database, and among the deadlines.
     hands: [Cell<u64>; DATABASES as usize],
     deadline_hand: Cell<u64>,
-    /// A cursor before which all deadlines are deleted. It spares each sample the walk over those of evicted keys.
+    /// A cursor before which all deadlines are deleted, or left from overwritten values. It spares each sample the walk over those.
     first_deadline: Cell<u64>,
+    /// The last sample has passed such deadlines, and found no key.
+    is_passing: Cell<bool>,
     retry_at_ms: Cell<u64>,
     cold: Cell<Option<ColdSamples>>,
 }
@@ -77,20 +83,25 @@ impl Kv {
         now_ms >= sampling.retry_at_ms.get() && sampling.cold.get().is_none_or(is_loaded)
     }
 
-    /// A sample, as far as its blocks are resident. `None`: its first blocks must be loaded.
+    /// A sample, as far as its blocks are resident. `None`: its first blocks must be loaded, or it has only moved the cursor of the deadlines.
     pub(super) fn sample_unless_cold(&self, policy: Policy, count: u64) -> Option<Vec<Candidate<'_>>> {
-        let cold_samples = self.eviction.sampling.cold.take().map_or(0, |cold| cold.count);
-        match self.resident_sample(policy, count) {
+        let sampling = &self.eviction.sampling;
+        let (first, sample) = (sampling.first_deadline.get(), self.resident_sample(policy, count));
+        let has_moved = || sampling.first_deadline.get() > first;
+        let cold_samples = sampling.cold.take().filter(|_| !has_moved()).map_or(0, |cold| cold.count);
+        let sample = match sample {
             Err(sample) if sample.is_empty() && cold_samples < COLD_SAMPLES_MAX => {
                 let (at_ms, loads) = (self.tuning.now_ms, self.store.loads());
-                self.eviction.sampling.cold.set(Some(ColdSamples { count: cold_samples + 1, at_ms, loads }));
-                None
+                sampling.cold.set(Some(ColdSamples { count: cold_samples + 1, at_ms, loads }));
+                return None;
             }
             Err(sample) if sample.is_empty() => {
-                Some(self.store.waiting(|| self.sample(policy, count.min(STARVED_SAMPLE_KEYS))))
+                sampling.is_passing.set(false);
+                self.store.waiting(|| self.sample(policy, count.min(STARVED_SAMPLE_KEYS)))
             }
-            Ok(sample) | Err(sample) => Some(sample),
-        }
+            Ok(sample) | Err(sample) => sample,
+        };
+        (!sample.is_empty() || !has_moved()).then_some(sample)
     }
 
     /// `Err`: it has missed blocks, which the node loads for the next sample.
@@ -117,7 +128,7 @@ impl Kv {
     /// Samples about `count` evictable keys.
     fn sample(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
         let mut sample = match self.samples_by_deadline(policy) {
-            true => self.keys_of_deadlines(self.next_deadlines(policy, count)),
+            true => self.by_deadlines(policy, count),
             false => self.neighbours(policy, count),
         };
         sample.retain(|(at, _, weight)| {
@@ -141,29 +152,43 @@ impl Kv {
         of_databases.collect()
     }
 
-    /// The next deadlines. A policy that goes by them gets the earliest, unless a recent sample found no key there.
-    fn next_deadlines(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
+    /// The keys of the next deadlines. A policy that goes by them gets the earliest, unless a recent sample found no key there.
+    fn by_deadlines(&self, policy: Policy, count: u64) -> Vec<Candidate<'_>> {
         let sampling = &self.eviction.sampling;
         let are_earliest =
             policy.order == Order::Deadline && !sampling.was_lately_in_vain(self.tuning.now_ms);
-        if !are_earliest {
-            return self.go_round(&sampling.deadline_hand, self.databases.first_due..Position::END, count);
-        }
         let first = self.databases.first_due.max(Position::from_cursor(sampling.first_deadline.get()));
-        sampling.deadline_hand.set(first.cursor());
+        if are_earliest {
+            sampling.deadline_hand.set(first.cursor());
+        }
+        let count = if sampling.is_passing.get() { count.max(PASSED_DEADLINES) } else { count };
         let deadlines = self.go_round(&sampling.deadline_hand, first..Position::END, count);
-        sampling.first_deadline.set(deadlines.first().map_or(first, |found| found.0).cursor());
-        deadlines
+        let start = deadlines.first().map_or(first, |found| found.0);
+        let (sample, reached) = self.keys_of_deadlines(deadlines);
+        sampling.is_passing.set(sample.is_empty() && reached.is_some_and(|reached| reached != start));
+        if are_earliest {
+            sampling.first_deadline.set(reached.unwrap_or(first).cursor());
+        }
+        sample
     }
 
     /// The keys of some deadlines, up to the first that misses a block. Skipping it would leave only the keys that are in use.
-    fn keys_of_deadlines<'k>(&'k self, deadlines: Vec<Candidate<'k>>) -> Vec<Candidate<'k>> {
+    /// Also the deadline up to which all are left from overwritten values.
+    fn keys_of_deadlines<'k>(
+        &'k self,
+        deadlines: Vec<Candidate<'k>>,
+    ) -> (Vec<Candidate<'k>>, Option<Position>) {
         let (mut sample, mut first_cold, earlier_misses) = (Vec::new(), None, self.store.misses());
+        let mut reached = None;
         for (deadline, of, _) in deadlines {
             let Some((at, _)) = Position::from_saved(of) else { continue };
+            if sample.is_empty() && first_cold.is_none() {
+                reached = Some(deadline);
+            }
             let (keys, kept) = (self.briefs_from(at).take_while(|found| found.0 == at), sample.len());
-            sample
-                .extend(keys.filter_map(|(_, key, brief)| Some((at, key, self.weight_of(at, key, brief)?))));
+            let keys = keys.filter_map(|(_, key, brief)| Some((at, key, self.weight_of(at, key, brief)?)));
+            let is_its_own = |ms: NonZeroU64| Position::deadline(ms.get(), at) == deadline;
+            sample.extend(keys.filter(|(_, _, weight)| weight.expires.is_some_and(is_its_own)));
             let misses = self.store.misses() - earlier_misses;
             if misses > 0 {
                 sample.truncate(kept);
@@ -173,7 +198,7 @@ impl Kv {
                 break;
             }
         }
-        sample
+        (sample, reached)
     }
 
     /// The next `count` entries of a range from the cursor `hand`, which wraps around. Stops at a missing block.
