@@ -18,6 +18,8 @@ use crate::core_sim::violation::violated;
 
 /// The more groups there are, the more likely is a merge. With this many it is certain.
 const GROUPS_MAX: usize = 6;
+/// The size up to which the balancer merges groups on different nodes.
+const APART_BYTES_MAX: u64 = 2 << 20;
 
 impl World {
     /// The tables of the nodes that run.
@@ -54,8 +56,11 @@ impl World {
             .table()
             .filter(|_| self.profile.balances && self.profile.redirect == ringraft::Redirect::Proxy)?;
         self.set_core_loads(|_| CoreLoad::default());
-        // Groups on different nodes merge only while they are very small.
-        let may_stay = table.placing.is_placed() && self.profile.value_bytes_max > 4_000;
+        // Groups on different nodes merge only while they are very small. Keys that are not weighed count with their files.
+        let nodes = self.machines.iter_mut().filter_map(|machine| machine.running());
+        let bytes = nodes.map(|node| table.ranges.all().map(|group| node.group_bytes(group)).sum()).max();
+        let are_large = self.profile.value_bytes_max > 4_000 || bytes > Some(APART_BYTES_MAX);
+        let may_stay = table.placing.is_placed() && are_large;
         (table.ranges.groups() > 1 && !may_stay).then(|| format!("small groups are not merged: {table:?}"))
     }
 

@@ -50,6 +50,8 @@ impl World {
             if raft.role() == raft::Role::Candidate {
                 asks_for_votes = Some((group, raft.term()));
             }
+            // A deposed leader that learns of its own move from the table steps down by recovering.
+            let has_moved = node.table().placing.of(group).is_some_and(|holders| !holders.has(node_id));
             let look = Look {
                 node: node_id,
                 life,
@@ -63,7 +65,7 @@ impl World {
                 applied: raft.applied_index(),
                 compacted: raft.compacted(),
                 standing: raft.standing(),
-                may_forget: here.is_damaged && raft.standing() == raft::Standing::Recovering,
+                may_forget: (here.is_damaged || has_moved) && raft.standing() == raft::Standing::Recovering,
                 config: raft.config(),
                 config_index: raft.config_index(),
             };

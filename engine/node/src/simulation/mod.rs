@@ -384,6 +384,11 @@ impl<D: Disk> Node<D> {
         running.is_some_and(|running| running.groups.iter().any(|one| one.group() == group && one.is_busy()))
     }
 
+    /// The size of a group, as its balancer would judge it.
+    pub fn group_bytes(&self, group: GroupId) -> u64 {
+        self.directory().groups.bytes(group)
+    }
+
     /// The user's machine of a replica. `None`: it has stopped, or is busy.
     pub fn machine(&mut self, shard: u16, group: GroupId) -> Option<&mut dyn App> {
         let Stage::Running(running) = &mut self.shards[usize::from(shard)].stage else { return None };

@@ -60,7 +60,7 @@ pub struct Look {
     pub compacted: EntryId,
     /// Whether it takes part.
     pub standing: Standing,
-    /// Its disk was damaged, and it says that it recovers: it may have forgotten what it acknowledged.
+    /// Its disk was damaged or its replica has moved away, and it says that it recovers: it may have forgotten what it acknowledged.
     pub may_forget: bool,
     /// The configuration in force.
     pub config: Config,
