@@ -314,7 +314,6 @@ pub fn keys_expire_beside_a_stuck_lock(mut random: Rng, trace: Trace) {
     script.send(0, &lines(&["SUBSCRIBE __keyevent@0__:expired"]));
     script.pass(100_000);
     ask(&mut script, 0, "SET {d}k 0; SET {b}locked 1 PX 2000; SET {b}free 1 PX 3000");
-    // One entry takes fewer deadlines than stand between those two.
     let pairs = String::from_iter((0..1500).map(|key| format!(" {{b}}{key} 1")));
     ask(&mut script, 0, &format!("MSETEX 1500{pairs} PX 2000"));
     (3..6).for_each(|machine| script.slow_log(machine, 20_000_000));
