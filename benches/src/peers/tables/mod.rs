@@ -50,6 +50,8 @@ enum Table {
     Large,
     /// The events on ringraft alone, also with ten times the data and the memory. Needs root and cgroups v1.
     Tenfold,
+    /// The data of `store` is overwritten without a pace, beside Kvrocks. Needs root and cgroups v1.
+    Rewrite,
     /// A quarter of the data of `store` expires at once. Needs root and cgroups v1.
     Expiry,
     /// One of three nodes with that data loses its disk. Needs root and cgroups v1.
@@ -83,6 +85,7 @@ impl Table {
         match self {
             Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
             Table::Tenfold | Table::Shards | Table::Groups => &[BENCHMARK],
+            Table::Rewrite => &[KVROCKS],
             Table::Jobs => &[VALKEY],
             Table::Memory => &[REDIS],
             _ => &[],
@@ -95,6 +98,7 @@ impl Table {
             Table::Noise => store::beside_kvrocks(lab, &store::noise(1000)),
             Table::Large => store::beside_kvrocks(lab, &store::noise(1_000_000)),
             Table::Tenfold => store::tenfold(lab),
+            Table::Rewrite => store::rewrite(lab),
             Table::Expiry => store::expiry(lab),
             Table::Replace => store::replace(lab),
             Table::Shards => shards::measure(lab),

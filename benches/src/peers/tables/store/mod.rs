@@ -56,6 +56,10 @@ fn memory_mib(lab: &Lab<'_>) -> u64 {
     (lab.scaled(DATA_BYTES / 8) >> 20).max(MEMORY_MIB_MIN)
 }
 
+fn disk_per_byte(lab: &Lab<'_>, target: &Target) -> f64 {
+    target.disk_bytes("") / lab.scaled(DATA_BYTES) as f64
+}
+
 /// Each number below `count` once, in a scattered order.
 fn scattered(count: u64) -> impl Iterator<Item = u64> {
     const PRIME: u64 = (1 << 31) - 1;
@@ -135,9 +139,8 @@ fn exercise_node(lab: &Lab<'_>, name: &'static str, values: &[Vec<u8>], figures:
 
 fn exercise(lab: &Lab<'_>, target: &Target, values: &[Vec<u8>], figures: &mut Figures) -> Result<()> {
     let (keys, load) = (key_count(lab, values), Writes::load(values));
-    let disk_per_byte = || target.disk_bytes("") / lab.scaled(DATA_BYTES) as f64;
     target.write(&load, scattered(keys), figures)?;
-    figures.add("load: disk per byte afterwards", target.name, disk_per_byte());
+    figures.add("load: disk per byte afterwards", target.name, disk_per_byte(lab, target));
 
     let (reads, before) = (keys.min(50_000), host::cpu_time(target.process)?);
     let rate = lab.benchmark(target.address, reads, &format!("-r {keys} GET key:#"))?;
@@ -147,8 +150,29 @@ fn exercise(lab: &Lab<'_>, target: &Target, values: &[Vec<u8>], figures: &mut Fi
 
     let overwrite = Writes { name: "overwrite", bytes_per_second: OVERWRITE_BYTES_PER_SECOND, ..load };
     target.write(&overwrite, drawn(keys).take(usize::try_from(keys / 3)?), figures)?;
-    figures.add("overwrite: disk per byte afterwards", target.name, disk_per_byte());
+    figures.add("overwrite: disk per byte afterwards", target.name, disk_per_byte(lab, target));
     Ok(())
+}
+
+/// Each server in turn is loaded, and then takes as many overwrites as it has keys, as fast as it can. That spans several compactions
+/// of all data, so the rate depends little on the moment at which the writes end.
+pub(super) fn rewrite(lab: &Lab<'_>) -> Result<Figures> {
+    let (mut figures, values) = (Figures::default(), events());
+    let (keys, load) = (key_count(lab, &values), Writes::load(&values));
+    let mut exercise = |target: &Target| -> Result<()> {
+        target.write(&load, scattered(keys), &mut Figures::default())?;
+        let numbers = drawn(keys).take(usize::try_from(keys)?);
+        target.write(&Writes { name: "overwrite", ..load }, numbers, &mut figures)?;
+        figures.add("overwrite: disk per byte afterwards", target.name, disk_per_byte(lab, target));
+        Ok(())
+    };
+    for _ in 0..lab.scope.rounds {
+        exercise(&first_node(&start(lab, 1)?))?;
+        let (dir, limit) = (tempfile::tempdir_in(lab.dir)?, ControlGroup::of_memory(memory_mib(lab))?);
+        let (_server, target) = start_kvrocks(lab, &limit, dir.path())?;
+        exercise(&target)?;
+    }
+    Ok(figures)
 }
 
 /// A quarter of the data expires in the same millisecond.
