@@ -1196,6 +1196,11 @@ fn a_mass_expiry_goes_on_under_steady_requests() {
 }
 
 #[test]
+fn evictions_pass_left_over_deadlines() {
+    on_many_seeds(cold_scripts::evictions_pass_left_over_deadlines);
+}
+
+#[test]
 fn left_over_deadlines_delay_no_removal() {
     on_many_seeds(cold_scripts::left_over_deadlines_delay_no_removal);
 }

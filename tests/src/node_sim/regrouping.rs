@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use raft::GroupId;
 use ringraft::kv::SLOT_COUNT;
-use ringraft::simulation::Table;
+use ringraft::simulation::{MERGED_APART_BYTES_MAX, Table};
 
 use runtime::CoreLoad;
 use testkit::disk::SimDisk;
@@ -18,8 +18,6 @@ use crate::core_sim::violation::violated;
 
 /// The more groups there are, the more likely is a merge. With this many it is certain.
 const GROUPS_MAX: usize = 6;
-/// The size up to which the balancer merges groups on different nodes.
-const APART_BYTES_MAX: u64 = 2 << 20;
 
 impl World {
     /// The tables of the nodes that run.
@@ -59,7 +57,7 @@ impl World {
         // Groups on different nodes merge only while they are very small. Keys that are not weighed count with their files.
         let nodes = self.machines.iter_mut().filter_map(|machine| machine.running());
         let bytes = nodes.map(|node| table.ranges.all().map(|group| node.group_bytes(group)).sum()).max();
-        let are_large = self.profile.value_bytes_max > 4_000 || bytes > Some(APART_BYTES_MAX);
+        let are_large = self.profile.value_bytes_max > 4_000 || bytes > Some(MERGED_APART_BYTES_MAX);
         let may_stay = table.placing.is_placed() && are_large;
         (table.ranges.groups() > 1 && !may_stay).then(|| format!("small groups are not merged: {table:?}"))
     }

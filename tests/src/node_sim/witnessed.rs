@@ -58,6 +58,8 @@ pub struct Entry {
     pub hangs_on_time: bool,
     /// It is a step of a transaction.
     pub is_step: bool,
+    /// The keys that a removal by range within a step has taken. Without a step its reply has that number.
+    removed: Option<u64>,
     /// What was answered.
     pub reply: Vec<u8>,
 }
@@ -131,6 +133,18 @@ fn note_bundle(request: &[u8]) {
     LEDGER.with_borrow_mut(|ledger| {
         ledger.has_bundles |= app::bundle::Bundle::decode(request).is_some_and(|bundle| bundle.commands > 0)
     });
+}
+
+fn removes_by_range(step: &Step<'_>) -> bool {
+    let StepAction::Bounded { command, .. } = step.action else { return false };
+    matches!(Command::decode(command), Ok(Command::Expire { .. }))
+}
+
+/// The keys that a machine has removed as expired.
+fn expired(machine: &impl App) -> u64 {
+    let mut counts = app::Counts::default();
+    machine.status(Some(&mut counts));
+    counts.expired
 }
 
 fn ownership(machine: &impl App) -> Ownership {
@@ -260,7 +274,8 @@ impl<S: App> App for Witnessed<S> {
             self.group,
             self.last
         );
-        let start = reply.len();
+        let (start, step) = (reply.len(), Step::decode(command));
+        let expired_before = step.as_ref().is_some_and(removes_by_range).then(|| expired(&self.machine));
         let applied = self.machine.apply(entry, command, pass, reply);
         if matches!(applied, Ran::Done | Ran::Unknown) {
             self.last = (entry.index, entry.index);
@@ -280,8 +295,8 @@ impl<S: App> App for Witnessed<S> {
                     )
             }
         };
-        let step = Step::decode(command);
-        let is_step = step.is_some();
+        let (is_step, removed) =
+            (step.is_some(), expired_before.map(|before| expired(&self.machine) - before));
         LEDGER.with_borrow_mut(|ledger| match is_step {
             _ if ledger.applied.contains_key(&(self.group, entry.index)) => {}
             true => ledger.owners.after_step(self.group, ownership(&self.machine)),
@@ -300,6 +315,7 @@ impl<S: App> App for Witnessed<S> {
                 asked,
                 hangs_on_time,
                 is_step,
+                removed,
                 reply: reply.to_vec(),
             });
             // A replica gives no answer to a bundle that nobody awaits.
@@ -308,9 +324,9 @@ impl<S: App> App for Witnessed<S> {
             }
             let reply = if is_bundle && reply.is_empty() { &first.reply } else { reply };
             require!(
-                (first.term, first.command, &*first.reply) == (entry.term, command, reply),
+                (first.term, first.command, &*first.reply, first.removed) == (entry.term, command, reply, removed),
                 CHECK,
-                "group {}: two replicas apply {entry} in two ways: {first:?}, {command} {reply:?}",
+                "group {}: two replicas apply {entry} in two ways: {first:?}, {command} {reply:?} {removed:?}",
                 self.group
             );
         });

@@ -28,7 +28,7 @@ const IDLE_RATIO: u64 = 20;
 /// A group is small up to this part of the size at which it splits.
 const SMALL_PARTS: u64 = 16;
 /// Small groups on different nodes merge only up to this size together. The placing would split a larger one again.
-const APART_BYTES_MAX: u64 = 2 << 20;
+pub const MERGED_APART_BYTES_MAX: u64 = 2 << 20;
 /// Fewer samples than this show nothing of where the work is.
 const SAMPLES_MIN: usize = 32;
 /// No split gives a node more groups than this for each shard.
@@ -319,7 +319,7 @@ impl Survey<'_> {
         }
         let (from, to) = if weight(lower) < weight(upper) { (lower, upper) } else { (upper, lower) };
         let are_small = sizes(lower).max(sizes(upper)) <= group_bytes_max / SMALL_PARTS
-            && (sizes(lower) + sizes(upper) <= APART_BYTES_MAX
+            && (sizes(lower) + sizes(upper) <= MERGED_APART_BYTES_MAX
                 || !self.facts.placing.are_apart(lower, upper));
         let is_harmless =
             || self.work[&from] * IDLE_RATIO <= self.work[&to] || fit_one_core(|core| core.busy, QUIET_MAX);

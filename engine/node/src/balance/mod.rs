@@ -19,6 +19,8 @@ mod report;
 mod tests;
 
 pub(crate) use balancer::{Balancer, Basis, Sizes};
+#[cfg(feature = "simulation")]
+pub use findings::MERGED_APART_BYTES_MAX;
 pub(crate) use planner::Outlook;
 pub(crate) use report::{Report, interval};
 pub use report::{Sample, Traffic};

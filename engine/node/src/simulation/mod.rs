@@ -20,6 +20,7 @@ use runtime::{Disk, Doorbell, MailboxSender, SocketId, pulse};
 
 pub use crate::address_book::{Answer, Names};
 pub use crate::app;
+pub use crate::balance::MERGED_APART_BYTES_MAX;
 pub use crate::base::io::{Action, ClientData, Dialer, Input};
 pub use crate::members::{Holders, Table};
 pub use crate::shard::inspection::{Bound, Promise, Said, SnapshotLook};

@@ -272,6 +272,7 @@ impl Kv {
                 has_only_spared: expired.is_empty()
                     && (next.deadline_ms()..end.deadline_ms()).contains(&until_ms),
                 deadlines_before: self.statistics.deadlines,
+                ..self.group.last_removal
             };
         }
         self.follow_cold_expiry(range);

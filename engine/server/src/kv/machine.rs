@@ -13,7 +13,7 @@ use super::moving::Export;
 use super::parts::Sweep;
 use super::recent_keys::RecentKeys;
 use super::round::Round;
-use super::time_entries::LastRemoval;
+use super::time_entries::{LastRemoval, NextEntry};
 use super::watches::Watches;
 use net::resp::reply;
 use node::app::bundle::Bundle;
@@ -78,8 +78,6 @@ pub(super) struct OfGroup {
     /// The expired keys that the present entry leaves.
     pub(super) spared: Option<redis::cross_group::Spared>,
     pub(super) last_removal: LastRemoval,
-    /// The last time entry has evicted keys or pruned hashes. That decides only which kind a leader proposes next.
-    pub(super) has_deferred_expiry: bool,
     pub(super) cold_expiry: Cell<ColdExpiry>,
     /// How long its leader has waited for the blocks of hashes to prune.
     pub(super) cold_pruning: Cell<Patience>,
@@ -192,7 +190,7 @@ impl Kv {
             Command::Evict { ms, is_volatile, keys } => {
                 let is_known = redis::execute(self, &Command::Time { ms: *ms }, out);
                 self.evict(keys, *is_volatile);
-                self.group.has_deferred_expiry = true;
+                self.group.last_removal.next = NextEntry::Removal;
                 is_known
             }
             Command::Prune { .. } => {
@@ -200,12 +198,12 @@ impl Kv {
                 self.raise_first_field();
                 let is_known = redis::execute(self, command, out);
                 self.raise_first_field();
-                self.group.has_deferred_expiry = true;
+                self.group.last_removal.next = NextEntry::Removal;
                 is_known
             }
             Command::Expire { ms, range } => {
                 redis::Keyspace::advance(self, *ms);
-                self.group.has_deferred_expiry = false;
+                self.group.last_removal.next = NextEntry::Eviction;
                 reply::integer(out, self.remove_due(Some(range)).cast_signed());
                 true
             }

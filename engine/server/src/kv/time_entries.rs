@@ -27,6 +27,17 @@ pub(super) struct LastRemoval {
     pub(super) has_only_spared: bool,
     /// The number of deadlines that keys had been given until then.
     pub(super) deadlines_before: usize,
+    pub(super) next: NextEntry,
+}
+
+/// The kind of entry that goes first if several are due.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum NextEntry {
+    /// One that evicts keys or prunes hashes. It spares all expired keys.
+    #[default]
+    Eviction,
+    /// One that removes expired keys.
+    Removal,
 }
 
 impl Kv {
@@ -57,7 +68,7 @@ impl Kv {
 
     /// The removal that is due before `request` because the last entry has spared all expired keys. So it takes turns with evictions.
     pub(super) fn choose_deferred_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
-        let is_its_turn = self.group.has_deferred_expiry
+        let is_its_turn = self.group.last_removal.next == NextEntry::Removal
             && self.names_ranges()
             && !matches!(Command::decode(request), Ok(Command::Expire { .. }));
         is_its_turn.then(|| self.choose_removal(ms))?
@@ -97,8 +108,8 @@ impl Kv {
         };
         let mut steps_left = (REMOVED_MAX + added).min(DEADLINES_MAX) * DEADLINE_STEPS;
         // The deadline of a locked key stays the first.
-        let from =
-            reached.filter(|_| self.spared_keys().is_some()).map_or(first, |reached| reached.max(first));
+        let passes_locked = self.spared_keys().is_some() && !runtime::mutant!("expiry.stays_at_locked_key");
+        let from = reached.filter(|_| passes_locked).map_or(first, |reached| reached.max(first));
         for (deadline, _, brief) in self.briefs_and_tombstones(from..Position::END) {
             if deadline.deadline_ms() > now_ms || steps_left == 0 && deadline > from {
                 return first..deadline;
