@@ -5,12 +5,11 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use testkit::process::{Cluster, Redis};
 
 use crate::disk::Device;
 use crate::host;
-use crate::load::{self, Operation, Run, Shape};
+use crate::load::{self, Run, Shape};
 
 /// A cluster has leaders within this.
 pub const LEADERS_TIME: Duration = Duration::from_secs(30);
@@ -19,10 +18,6 @@ pub const REDIS_ARGS: [&str; 8] =
     ["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0"];
 /// A client that uses more of a core than this is itself what is measured.
 const CLIENT_BOUND: f64 = 0.9;
-/// Requests of the first look at a side that nothing is known about.
-const FIRST_REQUESTS: u64 = 20_000;
-/// The most of them for each that is under way at once: few clients take long for many.
-const FIRST_REQUESTS_EACH: u64 = 500;
 /// Replicas that have not applied everything by then never will.
 pub(crate) const APPLY_TIME: Duration = Duration::from_secs(60);
 
@@ -129,19 +124,6 @@ impl Target for Side<'_> {
     }
 }
 
-/// Measures one shape. `redis-benchmark` takes a number of requests and not a time, so that a short run
-/// and the warm-up tell how many requests fill the time.
-pub fn measure(target: &dyn Target, shape: Shape, times: Times, device: &Device) -> anyhow::Result<Cell> {
-    let load =
-        |requests| target.load(shape, requests).with_context(|| format!("{shape:?} on {}", target.name()));
-    let under_way = shape.connections * shape.pipeline;
-    let first = load(FIRST_REQUESTS.min(under_way * FIRST_REQUESTS_EACH))?;
-    let warm = load(requests_for(first.rate, times.warm_up))?;
-    account(target, shape.operation != Operation::Get, device, || {
-        load(requests_for(warm.rate, times.measured))
-    })
-}
-
 /// Runs one load and counts what it costs. If it `writes`, the clock runs until all replicas have applied it.
 pub fn account(
     target: &dyn Target,
@@ -192,6 +174,8 @@ pub fn account_processes(
 mod tests {
     use super::*;
     use crate::keyspace;
+    use crate::load::Operation;
+    use crate::turns::Turns;
 
     #[test]
     fn a_cell_of_redis_is_measured() {
@@ -203,7 +187,7 @@ mod tests {
         let times = Times { warm_up: Duration::from_millis(200), measured: Duration::from_millis(500) };
         for operation in [Operation::Set, Operation::Get] {
             let shape = Shape { operation, connections: 64, pipeline: 16 };
-            let cell = measure(&side, shape, times, &device).unwrap();
+            let cell = Turns::new(1, times).cell(&side, shape, &device).unwrap();
             assert!(cell.rate > 1000.0 && cell.p50_ms > 0.0 && cell.p99_ms >= cell.p50_ms, "{cell:?}");
             assert!(cell.cpu_micros > 0.0 && cell.client_core > 0.0, "{cell:?}");
         }

@@ -18,8 +18,9 @@ use crate::cell::{Side, Target};
 use crate::disk::Device;
 use crate::keyspace;
 use crate::load::{self, CONNECTIONS, Operation, Run, Shape};
-use crate::rounds::{Results, Rounds};
+use crate::results::Results;
 use crate::summary::ratio_line;
+use crate::turns::Turns;
 use crate::verdict::{Settings, Verdict, judge};
 
 /// Of the ratio to Redis in the clear so much is left under TLS.
@@ -43,7 +44,6 @@ impl Target for UnderTls<'_> {
     }
 
     fn load(&self, shape: Shape, requests: u64) -> anyhow::Result<Run> {
-        let requests = requests.max(shape.connections * shape.pipeline);
         let mut command = load::command(self.side.address, shape, requests);
         command.args(["--tls", "--cacert"]).arg(&self.ca);
         load::run_command(command, requests)
@@ -108,13 +108,9 @@ fn measure(dir: &Path, device: &Device, settings: Settings) -> anyhow::Result<Re
     let shapes = [Operation::Set, Operation::Get].into_iter().flat_map(|operation| {
         PIPELINES.map(|pipeline| Shape { operation, connections: CONNECTIONS, pipeline })
     });
-    let shapes = shapes.map(|shape| (shape.name(), shape)).collect();
+    let shapes = Vec::from_iter(shapes.map(|shape| (shape.name(), shape)));
     let targets: [&dyn Target; 4] = [&clear[0], &clear[1], &secured[0], &secured[1]];
-    let mut rounds = Rounds::new(shapes, targets);
-    for round in 1..=settings.rounds {
-        rounds.measure(round, settings.times, device)?;
-    }
-    let results = rounds.finish();
+    let results = Turns::new(settings.rounds, settings.times).compare(&shapes, &targets, device)?;
     println!("\nmedians of {} rounds; all servers and the client share this machine", settings.rounds);
     results.print();
     Ok(results)

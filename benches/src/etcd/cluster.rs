@@ -132,9 +132,10 @@ mod tests {
 
     use super::*;
     use crate::callers::PER_CONNECTION;
-    use crate::cell::{Times, measure};
+    use crate::cell::Times;
     use crate::disk::Device;
     use crate::load::Operation;
+    use crate::turns::Turns;
 
     #[test]
     fn a_member_of_etcd_keeps_keys_and_is_measured() {
@@ -150,7 +151,7 @@ mod tests {
         let device = Device::of(dir.path()).unwrap();
         let times = Times { warm_up: Duration::from_millis(50), measured: Duration::from_millis(300) };
         let shape = Shape { operation: Operation::Set, connections: 20, pipeline: 1 };
-        let cell = measure(&etcd, shape, times, &device).unwrap();
+        let cell = Turns::new(1, times).cell(&etcd, shape, &device).unwrap();
         assert!(cell.rate > 10.0 && cell.p50_ms > 0.0 && cell.p99_ms >= cell.p50_ms, "{cell:?}");
         assert!(cell.cpu_micros > 0.0 && cell.client_core > 0.0, "{cell:?}");
     }

@@ -26,8 +26,9 @@ use crate::cell::{Side, Target, requests_for};
 use crate::disk::Device;
 use crate::keyspace::{self, KEYS};
 use crate::load::{Operation, Shape};
-use crate::rounds::{Results, Rounds};
+use crate::results::Results;
 use crate::summary::{limit_line, ratio_line};
+use crate::turns::Turns;
 use crate::verdict::{Settings, Verdict, judge};
 
 pub(crate) const MEMBERS: usize = 3;
@@ -152,15 +153,8 @@ fn run_rounds(
     settings: Settings,
     device: &Device,
 ) -> anyhow::Result<Results> {
-    let mut rounds = Rounds::new(shapes.to_vec(), sides);
-    for round in 1..=settings.rounds {
-        rounds.measure(round, settings.times, device)?;
-        if shapes.len().is_multiple_of(2) {
-            rounds.rotate();
-        }
-    }
+    let results = Turns::new(settings.rounds, settings.times).compare(shapes, &sides, device)?;
     println!("\nmedians of {} rounds; all six nodes and the client share this machine", settings.rounds);
-    let results = rounds.finish();
     results.print();
     Ok(results)
 }

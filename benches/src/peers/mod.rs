@@ -7,7 +7,6 @@ mod parts;
 mod report;
 mod servers;
 pub mod tables;
-mod turns;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -21,8 +20,8 @@ pub use self::parts::presets;
 use self::parts::{Part, Setup};
 use self::report::{Report, pages};
 use self::servers::programs::Programs;
-use self::turns::Turns;
 use crate::disk::Device;
+use crate::turns::Turns;
 use crate::verdict::{DRIFT_MAX, Verdict, judge_with_drift};
 
 /// The flags of `compare peers`.

@@ -9,11 +9,12 @@ use tokio::task::JoinSet;
 
 use super::{WAIT, start_node};
 use crate::callers::{Callers, Load, PER_CONNECTION};
-use crate::cell::{self, Cell, Target, Times};
+use crate::cell::{Cell, Target, Times};
 use crate::disk::Device;
 use crate::host;
 use crate::load::{CONNECTIONS, Operation, Run, Shape};
-use crate::rounds::Results;
+use crate::results::Results;
+use crate::turns::Turns;
 use crate::verdict::Settings;
 
 const SHAPE: Shape = Shape { operation: Operation::Set, connections: CONNECTIONS, pipeline: 1 };
@@ -65,7 +66,7 @@ impl Node {
         let map = self.engine.map()?;
         let prefixes: Vec<String> = (0..watches).map(|at| format!("{at}/")).collect();
         let watchers = self.callers.wait(WAIT, watch_all(&map, &prefixes))?;
-        let cell = cell::measure(self, SHAPE, times, device)?;
+        let cell = Turns::new(1, times).cell(self, SHAPE, device)?;
         self.callers.wait(WAIT, wake_all(&map, &prefixes, watchers))?;
         // The callers' CPU is taken off, as it would hide a part of the difference.
         Ok(Cell { cpu_micros: cell.cpu_micros - cell.client_core * 1e6 / cell.rate, ..cell })

@@ -9,7 +9,7 @@ use crate::peers::report::{Figure, Section};
 use crate::peers::servers::ours::Nodes;
 use crate::peers::servers::programs::VALKEY;
 use crate::peers::servers::theirs::{Single, Threaded};
-use crate::rounds::Results;
+use crate::results::Results;
 
 /// The stem and the title of a section, and its percentage of reads.
 const LOADS: [(&str, &str, u8); 2] =

@@ -11,9 +11,9 @@ use crate::load::CONNECTIONS;
 use crate::peers::servers::ours::Nodes;
 use crate::peers::servers::programs::{BENCHMARK, Programs, REDIS};
 use crate::peers::servers::theirs::Primary;
-use crate::peers::turns::Turns;
 use crate::peers::work::{DEFAULT_TESTS, GET, SET, Work};
 use crate::summary::ratio_line;
+use crate::turns::Turns;
 use crate::verdict::{Settings, Verdict, judge};
 
 /// Each read proves leadership to a quorum, so one that travels alone has a lower goal.
@@ -44,7 +44,7 @@ fn run(
     // No peer is installed in a fresh directory, so these are the programs in `PATH`.
     let programs = &Programs::find(dir, [BENCHMARK, REDIS].iter(), false)?;
     let redis = programs.path(REDIS).context("redis-server is not installed")?;
-    let turns = Turns { rounds, time: times.measured, warm_up: times.warm_up };
+    let turns = Turns::new(rounds, times);
     let name = |row: &Work| format!("{}_p{}", row.command.name.to_lowercase(), row.pipeline);
     let measure = |device: &Device| {
         let setup = Setup { dir, device, programs, turns, cores: 1, servers: &[] };

@@ -12,9 +12,9 @@ use crate::load::Run;
 use crate::peers::servers::Server;
 use crate::peers::servers::programs::{BENCHMARK, Programs};
 use crate::peers::servers::theirs::NamedServer;
-use crate::peers::turns::Turns;
 use crate::peers::work::Work;
-use crate::rounds::Results;
+use crate::results::Results;
+use crate::turns::Turns;
 
 /// Servers with their names in tables.
 pub(super) type Sides = Vec<(String, Box<dyn Server>)>;

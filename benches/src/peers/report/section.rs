@@ -1,7 +1,7 @@
 //! A section of the report: one figure of some sides, row by row, and ratios between the sides.
 
 use crate::cell::Cell;
-use crate::rounds::Results;
+use crate::results::Results;
 use crate::summary::{median, spread};
 
 /// The figure of a cell that a section shows.

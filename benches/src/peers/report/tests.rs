@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{Figure, Report, Section, pages, plot, table};
 use crate::cell::Cell;
-use crate::rounds::Results;
+use crate::results::Results;
 
 /// A gain over one peer, a loss to the other one, which the client limits, and a run that was too short.
 fn section() -> Section {

@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use crate::cell::{Cell, requests_for};
-use crate::rounds::Results;
+use crate::cell::{Cell, Target, Times, account, requests_for};
+use crate::disk::Device;
+use crate::load::{Operation, Shape};
+use crate::results::Results;
 
 /// The requests of a side's first run of a row.
 const FIRST_REQUESTS: u64 = 50;
@@ -14,16 +16,37 @@ const GROWTH_MAX: u64 = 16;
 
 /// The number and the length of a cell's runs.
 #[derive(Clone, Copy)]
-pub(super) struct Turns {
-    pub(super) rounds: u32,
-    pub(super) time: Duration,
+pub(crate) struct Turns {
+    pub(crate) rounds: u32,
+    pub(crate) time: Duration,
     /// The least time of the runs before each measured one.
-    pub(super) warm_up: Duration,
+    pub(crate) warm_up: Duration,
 }
 
 impl Turns {
+    pub(crate) fn new(rounds: u32, times: Times) -> Turns {
+        Turns { rounds, time: times.measured, warm_up: times.warm_up }
+    }
+
+    /// Measures every named shape on every target.
+    pub(crate) fn compare(
+        self,
+        shapes: &[(String, Shape)],
+        targets: &[&dyn Target],
+        device: &Device,
+    ) -> anyhow::Result<Results> {
+        let rows = shapes.iter().map(|(name, _)| name.clone()).collect();
+        let sides = targets.iter().map(|target| target.name().to_owned()).collect();
+        self.measure(rows, sides, |row, side, requests| run(targets[side], shapes[row].1, requests, device))
+    }
+
+    /// Measures one shape on one target, once.
+    pub(crate) fn cell(self, target: &dyn Target, shape: Shape, device: &Device) -> anyhow::Result<Cell> {
+        self.long_run(FIRST_REQUESTS, |requests| run(target, shape, requests, device))
+    }
+
     /// Measures every row on every side. `run` gets the numbers of a row and a side, and the requests to send.
-    pub(super) fn measure(
+    pub(crate) fn measure(
         self,
         rows: Vec<String>,
         sides: Vec<String>,
@@ -71,6 +94,11 @@ impl Turns {
             requests = requests_for(cell.rate, time).min(requests * GROWTH_MAX);
         }
     }
+}
+
+fn run(target: &dyn Target, shape: Shape, requests: u64, device: &Device) -> anyhow::Result<Cell> {
+    let requests = requests.max(shape.connections * shape.pipeline);
+    account(target, shape.operation != Operation::Get, device, || target.load(shape, requests))
 }
 
 #[cfg(test)]
