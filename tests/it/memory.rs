@@ -7,12 +7,16 @@ use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::Options;
 
+fn info_number(client: &mut Client, name: &str) -> Option<u64> {
+    let info = lines(client, "INFO").text().unwrap_or_default();
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+}
+
 #[track_caller]
 fn await_info(client: &mut Client, name: &str, wanted: impl std::ops::RangeBounds<u64>) {
     let mut last = None;
     let is_so = poll::until(Instant::now() + Duration::from_secs(60), || {
-        let info = lines(client, "INFO").text().unwrap_or_default();
-        last = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+        last = info_number(client, name);
         last.is_some_and(|last| wanted.contains(&last))
     });
     assert!(is_so, "{name}: {last:?}");
@@ -34,6 +38,36 @@ fn a_full_cluster_refuses_to_grow_until_a_policy_evicts() {
         let client = &mut connect(cluster.address(node));
         await_info(client, "used_memory_dataset", 400_000..=500_000);
         await_info(client, "evicted_keys", 500..);
+    }
+}
+
+/// Eight connections write new keys, 64,000 at a time. After 1.6 million they go on until the data is small beside that load.
+fn assert_removals_keep_up(shards: u16, settings: &str, deadline: &[&str]) {
+    let cluster = start(Options { nodes: 1, shards, groups: Some(1), ..Options::default() });
+    let address = cluster.address(1);
+    lines(&mut connect(address), &format!("CONFIG SET {settings}"));
+    let write = |writer: u32| {
+        let (client, mut bytes) = (&mut connect(address), 0);
+        let keeps_up = (0..150).any(|round| {
+            let keys = Vec::from_iter((0..8000).map(|key| format!("{writer}.{round}.{key}")));
+            let set = |key| {
+                Vec::from_iter(["SET", key, "value"].iter().chain(deadline).copied().map(str::as_bytes))
+            };
+            let replies = client.pipeline(&Vec::from_iter(keys.iter().map(String::as_str).map(set))).unwrap();
+            assert_eq!(replies.iter().find(|reply| reply.error_code().is_some()), None);
+            bytes = info_number(client, "used_memory_dataset").unwrap();
+            round >= 25 && bytes < 10_000_000
+        });
+        assert!(keeps_up, "{bytes} bytes on {shards} shards, with {settings} {deadline:?}");
+    };
+    std::thread::scope(|scope| (0..8).for_each(|writer| drop(scope.spawn(move || write(writer)))));
+}
+
+#[test]
+fn deep_pipelines_outrun_neither_evictions_nor_expiry() {
+    for shards in [1, 2] {
+        assert_removals_keep_up(shards, "maxmemory 2mb maxmemory-policy allkeys-lru", &[]);
+        assert_removals_keep_up(shards, "maxmemory 0", &["PX", "1"]);
     }
 }
 

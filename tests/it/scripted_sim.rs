@@ -271,6 +271,11 @@ fn users_hold_on_all_nodes() {
 }
 
 #[test]
+fn writers_wait_for_evictions() {
+    on_many_seeds(redis_scripts::writers_wait_for_evictions);
+}
+
+#[test]
 fn all_replicas_evict_the_same_keys() {
     on_many_seeds(redis_scripts::all_replicas_evict_the_same_keys);
 }

@@ -723,27 +723,32 @@ pub fn left_over_deadlines_delay_no_removal(mut random: Rng, trace: Trace) {
 pub fn evictions_pass_left_over_deadlines(mut random: Rng, trace: Trace) {
     let (mut script, nodes) = on_files(&mut random, trace, |profile| {
         (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
-        profile.snapshot_after_bytes = 32 << 20;
+        (profile.snapshot_after_bytes, profile.mapped_bytes_max) = (32 << 20, 400 << 10);
     });
     let pairs = |some: usize| String::from_iter((0..250).map(|key| format!(" k{some}.{key} v")));
     let save = |script: &mut Script| {
         (0..nodes).for_each(|machine| script.save(machine));
         script.pass(2000 * MS);
     };
-    write_all(&mut script, &Vec::from_iter((0..32).map(|some| format!("MSETEX 250{} EX 5000", pairs(some)))));
+    write_all(&mut script, &Vec::from_iter((0..12).map(|some| format!("MSETEX 250{} EX 5000", pairs(some)))));
     let mut set = |key: usize| {
         let value = String::from_iter((0..9000).map(|_| random.alphanumeric()));
         format!("SET late{key} {value} EX {}", 6000 + 10 * key)
     };
     write_all(&mut script, &Vec::from_iter((0..60).map(&mut set)));
     save(&mut script);
-    write_all(&mut script, &Vec::from_iter((0..32).map(|some| format!("MSET{}", pairs(some)))));
+    write_all(&mut script, &Vec::from_iter((0..12).map(|some| format!("MSET{}", pairs(some)))));
     save(&mut script);
     // The estimate of the size has had its time to settle.
     script.pass(5000 * MS);
+    runtime::probe::take_marks();
     let limit = dataset_bytes(&mut script, 0) - 20 * 9000;
     script.until_done(0, &format!("CONFIG SET maxmemory {limit} maxmemory-policy volatile-ttl"));
-    script.pass(700 * MS);
+    script.pass(1500 * MS);
+    script.claim(
+        runtime::probe::take_marks().contains_key("evict.passes_deadlines"),
+        "no deadline is left over",
+    );
     let bytes = dataset_bytes(&mut script, 0);
     script.claim(bytes <= limit, &format!("{bytes} bytes are left, with a limit of {limit}"));
     let mut exists = |key: &str| script.ask(0, &format!("EXISTS {key}")) == Some(Value::Integer(1));

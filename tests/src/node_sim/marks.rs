@@ -93,6 +93,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("install.keeps_files", BySeeds),
     ("read.set_aside", BySeeds),
     ("write.slowed", BySeeds),
+    ("evict.passes_deadlines", Elsewhere("tests/it/scripted_sim.rs: evictions_pass_left_over_deadlines")),
+    ("write.awaits_removal", Elsewhere("tests/it/scripted_sim.rs: writers_wait_for_evictions")),
     ("save.waits_for_followers", BySeeds),
     ("install.one_of_several_files", BySeeds),
     ("transfer.waits_for_place", BySeeds),

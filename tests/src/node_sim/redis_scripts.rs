@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
-use super::script::Script;
+use super::script::{GROUP, Script};
 use crate::core_sim::trace::Trace;
 
 /// Three nodes at the newest level, on links that lose nothing.
@@ -44,6 +44,41 @@ pub fn users_hold_on_all_nodes(mut random: Rng, trace: Trace) {
         script
             .wait("the last rules", |script| may_read(script, machine, 99) && !may_read(script, machine, 7));
     }
+    script.end();
+}
+
+/// Far above `maxmemory` a leader with a slow log takes few writes. All are done in the end, also under another leader.
+pub fn writers_wait_for_evictions(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.segment_bytes, profile.log_bytes_max, profile.groups) = (2 << 20, 64 << 20, 1);
+        (profile.snapshot_after_bytes, profile.state_bytes_max) = (32 << 20, u64::MAX);
+        (profile.links.lost_per_mille, profile.links.delay_us, profile.links.jitter_us) = (0, 2000, 0);
+    });
+    script.pass(2_000_000);
+    script.lead(0);
+    script.until_done(0, "CONFIG SET maxmemory 1000 maxmemory-policy allkeys-random");
+    script.pass(500_000);
+    let leader = |script: &mut Script| {
+        let node = script.world.machines[0].running().expect("it runs");
+        (node.metrics(0).dataset_bytes.get(), node.raft(0, GROUP).expect("it has the group").last().0)
+    };
+    script.send_aside(0, &format!("MSET{}", String::from_iter((0..500).map(|key| format!(" {key} v")))));
+    let is_above = (0..10_000).any(|_| {
+        script.pass(100);
+        leader(&mut script).0 > 2000
+    });
+    script.claim(is_above, "the keys have never been above the limit");
+    (0..3).for_each(|machine| script.slow_log(machine, 100_000));
+    let before = leader(&mut script).1;
+    script.send(0, &vec![format!("APPEND k {}", "v".repeat(20_000)); 12]);
+    script.pass(90_000);
+    let taken = leader(&mut script).1 - before;
+    script.claim(taken < 8, &format!("the log has taken {taken} entries"));
+    if random.bool() {
+        script.begin_transfer(0, 1);
+    }
+    let replies = script.replies(12);
+    script.claim(replies.iter().all(|reply| matches!(reply, Value::Integer(_))), &format!("{replies:?}"));
     script.end();
 }
 

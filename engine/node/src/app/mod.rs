@@ -462,8 +462,8 @@ pub struct Fed {
 pub struct Status {
     /// Before this time, in milliseconds since 1970, no [write is due](Matter::Due).
     pub due_ms: u64,
-    /// A write is due that frees memory, and should not wait for the next review.
-    pub is_urgent: bool,
+    /// How pressing those of the writes are that remove keys.
+    pub removals: Removals,
     /// The time of its log, if it keeps that running when the wall clocks are set back.
     pub time: Option<LoggedTime>,
     /// What its keys take.
@@ -474,11 +474,23 @@ pub struct Status {
     pub has_locks: Option<bool>,
 }
 
+/// How pressing a leader's own writes are that remove keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Removals {
+    /// They can wait for a request, or for the next review.
+    #[default]
+    Routine,
+    /// One is to be proposed at once.
+    Urgent,
+    /// Writers have got ahead of them, and are slowed until they have caught up.
+    Behind,
+}
+
 impl Status {
     /// That of an application without time, sums or background work.
     pub const NONE: Status = Status {
         due_ms: u64::MAX,
-        is_urgent: false,
+        removals: Removals::Routine,
         time: None,
         dataset: Dataset {
             bytes: 0,

@@ -32,8 +32,8 @@ use crate::relayed;
 use crate::setup::RedisSetup;
 use node::app::{
     Addressee, Ahead, App, Conditions, Cost, Counts, Dataset, Decided, Events, GROWTH_PER_BYTE, HEAD_KEY,
-    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Pending, Ran, RoomFor, Status, Stored,
-    Verdict,
+    Head, Intake, Locks, LoggedTime, Matter, PREFETCHED_MAX, Pass, Pending, Ran, Removals, RoomFor, Status,
+    Stored, Verdict,
 };
 use node::base::level::{BUNDLES, ESTIMATES, Level, SAVED_SIZES};
 
@@ -279,7 +279,7 @@ impl App for Kv {
         let due_ms = self.due_ms();
         Status {
             due_ms,
-            is_urgent: due_ms == 0 && self.tuning.excess_bytes() > 0,
+            removals: self.removals(due_ms),
             time: Some(LoggedTime { now_ms: self.databases.now_ms, ahead_ms: self.databases.ahead_ms }),
             dataset: Dataset {
                 bytes: self.counts.bytes(),
@@ -423,6 +423,19 @@ impl Kv {
 
     fn due_ms(&self) -> u64 {
         self.databases.first_due.deadline_ms().min(self.due_ms_without_keys())
+    }
+
+    /// How pressing the entry is that is due at `due_ms`.
+    #[inline]
+    fn removals(&self, due_ms: u64) -> Removals {
+        let evicts = due_ms == 0 && self.tuning.excess_bytes() > 0;
+        if evicts && self.is_far_above_limit() || self.is_expiry_behind() {
+            Removals::Behind
+        } else if evicts {
+            Removals::Urgent
+        } else {
+            Removals::Routine
+        }
     }
 
     /// When an entry is due for another reason than expired keys.

@@ -14,7 +14,7 @@ use super::moving::steps::{FINER_STEPS, Move};
 use super::sampling::Sampling;
 use super::usage::Usages;
 
-/// One eviction removes up to this many keys, plus two per write since the last one, to keep up with any load.
+/// One eviction removes up to this many keys, plus two per write that no eviction has made up for, to keep up with any load.
 const KEYS_MIN: u64 = 512;
 const KEYS_MAX: u64 = 32 << 10;
 const KEY_BYTES_MAX: usize = 4 << 20;
@@ -45,7 +45,7 @@ pub(super) struct Eviction {
     usages: Option<Box<RefCell<Usages>>>,
     pub(super) sampling: Sampling,
     pub(super) victims: Cell<Victims>,
-    /// Writes since the last eviction.
+    /// The writes that no eviction has made up for.
     pub(super) writes: u64,
     pub(super) total: u64,
 }
@@ -99,7 +99,7 @@ impl Kv {
         let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0 && self.may_sample())?;
         let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
         let is_its_turn = if self.tuning.eviction_bar > 0
-            && self.tuning.excess_bytes() <= settings.dataset_bytes_max / NEAR_PARTS
+            && !self.is_far_above_limit()
             && self.slots() != (0..SLOT_COUNT)
             && !runtime::mutant!("evict.by_shares_alone")
         {
@@ -108,6 +108,10 @@ impl Kv {
             self.can_spare() || !self.tuning.some_can_spare
         };
         (has_keys && is_its_turn).then_some(policy)
+    }
+
+    pub(super) fn is_far_above_limit(&self) -> bool {
+        self.tuning.excess_bytes() > self.tuning.settings.dataset_bytes_max / NEAR_PARTS
     }
 
     /// Judges the next victims by a sample, unless nothing has changed.
@@ -203,7 +207,8 @@ impl Kv {
     }
 
     pub(super) fn evict(&mut self, keys: &List<'_>, is_volatile: bool) {
-        self.eviction.writes = 0;
+        // The writes since the choice of these keys still count for the next.
+        self.eviction.writes = self.eviction.writes.min(KEYS_MAX).saturating_sub(keys.len() as u64 / 2);
         for (db, key) in keys.in_databases() {
             let must_stay = is_volatile && self.expires(db, key) == Some(None);
             if !must_stay && self.remove(db, key) {

@@ -271,7 +271,9 @@ impl Kv {
                 reached: Some(end.min(Position::deadline(until_ms, Position::slot_start(0)))),
                 has_only_spared: expired.is_empty()
                     && (next.deadline_ms()..end.deadline_ms()).contains(&until_ms),
-                deadlines_before: self.statistics.deadlines,
+                at_ms: now_ms,
+                has_left_due: end.deadline_ms() <= until_ms,
+                settled: self.statistics.deadlines - self.owed_deadlines().saturating_sub(expired.len()),
                 ..self.group.last_removal
             };
         }

@@ -166,7 +166,8 @@ impl Kv {
         let start = deadlines.first().map_or(first, |found| found.0);
         let (sample, reached) = self.keys_of_deadlines(deadlines);
         sampling.is_passing.set(sample.is_empty() && reached.is_some_and(|reached| reached != start));
-        if are_earliest && !runtime::mutant!("eviction.stays_at_left_over_deadlines") {
+        runtime::mark!("evict.passes_deadlines", sampling.is_passing.get());
+        if are_earliest {
             sampling.first_deadline.set(reached.unwrap_or(first).cursor());
         }
         sample

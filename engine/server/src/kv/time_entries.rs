@@ -15,6 +15,10 @@ use super::machine::Kv;
 
 /// The most deadlines in the range of one entry, which take a few milliseconds.
 const DEADLINES_MAX: usize = 4096;
+/// The same while writers are ahead of the removals.
+const OVERDUE_DEADLINES_MAX: usize = 32 << 10;
+/// An idle leader removes expired keys each second. After this long the removal waits for no idle moment.
+const OVERDUE_MS: u64 = 2000;
 /// In the choice of a range a deadline counts as this many deleted ones.
 const DEADLINE_STEPS: usize = 4;
 
@@ -25,8 +29,11 @@ pub(super) struct LastRemoval {
     pub(super) reached: Option<Position>,
     /// All keys that were due were locked.
     pub(super) has_only_spared: bool,
-    /// The number of deadlines that keys had been given until then.
-    pub(super) deadlines_before: usize,
+    pub(super) at_ms: u64,
+    /// Its range has ended before the last deadline that was due.
+    pub(super) has_left_due: bool,
+    /// Of all deadlines that keys have been given, the number that removals have made up for or may ignore.
+    pub(super) settled: usize,
     pub(super) next: NextEntry,
 }
 
@@ -66,12 +73,20 @@ impl Kv {
             && !runtime::mutant!("expiry.joins_evictions")
     }
 
-    /// The removal that is due before `request` because the last entry has spared all expired keys. So it takes turns with evictions.
+    /// The removal that is due before any request: because the last entry has spared all expired keys, so that it takes turns with
+    /// evictions, or because the leader is never idle.
     pub(super) fn choose_deferred_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
-        let is_its_turn = self.group.last_removal.next == NextEntry::Removal
+        let is_its_turn = (self.group.last_removal.next == NextEntry::Removal || self.is_removal_overdue(ms))
             && self.names_ranges()
             && !matches!(Command::decode(request), Ok(Command::Expire { .. }));
         is_its_turn.then(|| self.choose_removal(ms))?
+    }
+
+    /// Whether resident keys have long been due without a removal, or writers are getting ahead of the removals.
+    fn is_removal_overdue(&self, ms: u64) -> bool {
+        let due_ms = self.databases.first_due.deadline_ms().max(self.group.last_removal.at_ms);
+        let is_overdue = due_ms.saturating_add(OVERDUE_MS) <= ms || self.owed_deadlines() > DEADLINES_MAX;
+        is_overdue && !self.has_cold_blocks()
     }
 
     /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
@@ -96,17 +111,31 @@ impl Kv {
         range.map(|range| Command::Expire { ms, range }.to_vec())
     }
 
+    /// The deadlines that writes have added, and that no removal has made up for. They add up only while removals leave keys due.
+    pub(super) fn owed_deadlines(&self) -> usize {
+        let LastRemoval { has_left_due, settled, .. } = self.group.last_removal;
+        let added = self.statistics.deadlines.saturating_sub(settled);
+        match has_left_due {
+            _ if self.has_cold_blocks() => 0,
+            true => added,
+            false => added.min(DEADLINES_MAX - REMOVED_MAX),
+        }
+    }
+
+    /// Whether writers add deadlines faster than their keys are removed.
+    #[inline]
+    pub(super) fn is_expiry_behind(&self) -> bool {
+        self.group.last_removal.has_left_due
+            && self.databases.first_due.deadline_ms() <= self.databases.now_ms
+            && self.owed_deadlines() > OVERDUE_DEADLINES_MAX
+    }
+
     /// The range of the next deadlines that are due. Among resident keys it grows with the deadlines that writes have added, so that the
     /// removals keep up.
     fn due_deadlines(&self, now_ms: u64) -> Range<Position> {
-        let (first, LastRemoval { reached, deadlines_before, .. }) =
-            (self.databases.first_due, self.group.last_removal);
-        let added = if self.has_cold_blocks() {
-            0
-        } else {
-            self.statistics.deadlines.saturating_sub(deadlines_before)
-        };
-        let mut steps_left = (REMOVED_MAX + added).min(DEADLINES_MAX) * DEADLINE_STEPS;
+        let (first, reached) = (self.databases.first_due, self.group.last_removal.reached);
+        let mut steps_left =
+            (REMOVED_MAX + self.owed_deadlines()).min(OVERDUE_DEADLINES_MAX) * DEADLINE_STEPS;
         // The deadline of a locked key stays the first.
         let passes_locked = self.spared_keys().is_some() && !runtime::mutant!("expiry.stays_at_locked_key");
         let from = reached.filter(|_| passes_locked).map_or(first, |reached| reached.max(first));
@@ -164,12 +193,47 @@ mod tests {
     #[test]
     fn an_entry_removes_as_many_more_keys_as_writes_have_given_deadlines() {
         let (mut cluster, ms) = expiring(0);
-        for (writes, removed) in [(0, 512), (300, 812), (4000, 4096), (0, 512)] {
+        for (writes, removed) in [(0, 512), (300, 812), (3000, 3512), (0, 512)] {
             (0..writes).for_each(|key| drop(cluster.line(&format!("SET new{writes}.{key} v EX 999"))));
             let (kv, mut reply) = (&mut cluster.groups[0], Vec::new());
             let entry = kv.choose_removal(ms).unwrap();
             kv.execute(&Command::decode(&entry).unwrap(), &mut reply);
             assert_eq!(reply, format!(":{removed}\r\n").as_bytes());
+        }
+    }
+
+    #[test]
+    fn deadlines_add_up_only_while_removals_leave_keys_due() {
+        let (mut cluster, ms) = expiring(0);
+        let kv = &mut cluster.groups[0];
+        kv.statistics.deadlines += 1_000_000;
+        let entry = kv.choose_removal(ms).unwrap();
+        kv.replay(raft::Index(1), &entry).unwrap();
+        assert_eq!((kv.len(), kv.owed_deadlines()), (6000 - DEADLINES_MAX, 0), "a load before the expiry");
+
+        // Writes are applied between the choice of an entry and the entry.
+        let entry = kv.choose_removal(ms).unwrap();
+        kv.statistics.deadlines += 40_000;
+        kv.replay(raft::Index(1), &entry).unwrap();
+        assert!(kv.is_expiry_behind() && kv.owed_deadlines() == 40_000 - REMOVED_MAX);
+
+        let entry = kv.choose_removal(ms).unwrap();
+        kv.replay(raft::Index(1), &entry).unwrap();
+        assert!(kv.is_empty() && !kv.is_expiry_behind() && kv.owed_deadlines() < DEADLINES_MAX);
+    }
+
+    #[test]
+    fn a_removal_that_is_overdue_goes_before_a_request_which_meets_no_expired_key() {
+        let (mut cluster, ms) = expiring(0);
+        let (kv, request) = (&mut cluster.groups[0], Command::Get { key: b"absent" }.to_vec());
+        let first_ms = ms - KEYS;
+        for (after_ms, added, is_due) in
+            [(1999, 0, false), (2000, 0, true), (3999, 0, false), (3999, 5000, true), (6000, 0, true)]
+        {
+            kv.statistics.deadlines += added;
+            let entry = kv.decide(first_ms + after_ms, Matter::Due(Some(&request))).pop();
+            assert_eq!(entry.is_some(), is_due, "{after_ms} {added}");
+            entry.into_iter().for_each(|due| drop(kv.replay(raft::Index(1), &due.into_command().unwrap())));
         }
     }
 

@@ -14,10 +14,34 @@ use crate::shard::groups::router::Cause;
 pub(in crate::shard::groups) const UNAPPLIED_MAX: u64 = 65_536;
 /// While writers are slowed, a leader takes about this many bytes of them at a time, or less with small memtables.
 const SLOWED_BYTES_MAX: u64 = 256 << 10;
+/// While removals are behind, a leader takes about this many bytes of writes for each entry that removes keys.
+const BYTES_PER_REMOVAL: u64 = 64 << 10;
 
 impl<D: Disk> Intake<'_, D> {
     /// Leads requests as far as there is room, and returns how many.
+    #[inline]
     pub(super) fn lead(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        match self.groups[number].are_removals_behind() {
+            false => self.lead_admitted(number, requests),
+            true => self.lead_between_removals(number, requests),
+        }
+    }
+
+    /// Takes a few writes, and the next ones only when those are applied. A removal is chosen from the applied keys, and only
+    /// one is under way at a time.
+    #[cold]
+    fn lead_between_removals(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let bytes_max = if self.groups[number].has_applied_all() { BYTES_PER_REMOVAL } else { 0 };
+        let allowed = count_within(requests, bytes_max);
+        let led = if allowed > 0 { self.lead_admitted(number, &requests[..allowed]) } else { 0 };
+        if led == allowed && allowed < requests.len() {
+            runtime::mark!("write.awaits_removal");
+            self.note_slowed(number);
+        }
+        led
+    }
+
+    fn lead_admitted(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         if self.groups[number].has_stopped() {
             return self.lead_stopped(number, requests);
         }
@@ -70,27 +94,23 @@ impl<D: Disk> Intake<'_, D> {
     /// The same while the store slows writers.
     #[cold]
     pub(super) fn lead_slowly(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let is_slowed = |(head, _): &&Offer<'_>| {
-            matches!(head.kind, Kind::Write | Kind::Decide) && head.group != GroupId(0)
-        };
         let usual_bytes = (self.turn.settings.unsaved_bytes_max / 64).clamp(1, SLOWED_BYTES_MAX);
         let bytes_max = self.turn.pacer.throttle.grant(self.turn.now, number, usual_bytes);
-        let (mut bytes, logged_bytes) = (0, self.log.entries_bytes());
-        let weight = |request: &Offer<'_>| raft::entry_bytes(request.1.encoded_bytes()) as u64;
-        let fits = |request: &&Offer<'_>| {
-            !is_slowed(request) || (bytes < bytes_max).then(|| bytes += weight(request)).is_some()
-        };
-        let allowed = requests.iter().take_while(fits).count();
+        let (allowed, logged_bytes) = (count_within(requests, bytes_max), self.log.entries_bytes());
         let led = if allowed > 0 { self.lead(number, &requests[..allowed]) } else { 0 };
         let ready_at = self.turn.pacer.throttle.charge(number, self.log.entries_bytes() - logged_bytes);
         if led == allowed && allowed < requests.len() {
             runtime::mark!("write.slowed");
-            self.groups.lacked_room = true;
-            self.groups.with_router(number).1.set_cause(Cause::Slowed);
-
+            self.note_slowed(number);
             self.turn.wake_by(ready_at);
         }
         led
+    }
+
+    /// Has the held writes offered again later, and lets independent reads pass them.
+    fn note_slowed(&mut self, number: usize) {
+        self.groups.lacked_room = true;
+        self.groups.with_router(number).1.set_cause(Cause::Slowed);
     }
 
     /// Leads requests that meet no lock, as far as there is room, and returns how many.
@@ -205,4 +225,15 @@ impl<D: Disk> Intake<'_, D> {
         }
         requests.len()
     }
+}
+
+/// The number of the first requests, up to the write of keys that reaches `bytes_max`, and the reads behind it.
+fn count_within(requests: &[Offer<'_>], bytes_max: u64) -> usize {
+    let mut bytes = 0;
+    let fits = |(head, body): &&Offer<'_>| {
+        let is_slowed = matches!(head.kind, Kind::Write | Kind::Decide) && head.group != GroupId(0);
+        !is_slowed
+            || (bytes < bytes_max).then(|| bytes += raft::entry_bytes(body.encoded_bytes()) as u64).is_some()
+    };
+    requests.iter().take_while(fits).count()
 }

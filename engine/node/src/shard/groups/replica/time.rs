@@ -10,7 +10,7 @@ use super::Replica;
 use super::group_clock::GroupClock;
 use super::leading::{Led, Writes};
 use super::timekeeping::TimeEntry;
-use crate::app::Status;
+use crate::app::{Removals, Status};
 use crate::base::level::SHIFTS;
 use crate::request::{Encode, Offer, Offers};
 use crate::shard::peers::Peers;
@@ -82,7 +82,8 @@ impl Replica {
     /// Notes the time of its log after applying. True: its time entry has left keys due.
     #[inline]
     pub(crate) fn follow_time(&mut self, status: &Status, peers: &Peers, now: Time) -> bool {
-        (self.time.due_ms, self.time.logged) = (status.due_ms, status.time);
+        (self.time.due_ms, self.time.removals, self.time.logged) =
+            (status.due_ms, status.removals, status.time);
         let index = self.time.entry.index;
         if index == Index::ZERO || self.raft.applied_index() < index || !self.raft.is_leader() {
             return false;
@@ -107,9 +108,15 @@ impl Replica {
 
     /// Whether it leads, and needs a time entry at once to evict keys.
     pub(crate) fn must_evict(&mut self) -> bool {
-        let Status { due_ms, is_urgent, .. } = self.machine.status();
-        self.time.due_ms = due_ms;
-        is_urgent && self.raft.is_leader() && self.time.entry.index == Index::ZERO
+        let Status { due_ms, removals, .. } = self.machine.status();
+        (self.time.due_ms, self.time.removals) = (due_ms, removals);
+        removals >= Removals::Urgent && self.raft.is_leader() && self.time.entry.index == Index::ZERO
+    }
+
+    /// Whether writers have got ahead of its evictions, or of its removals of expired keys.
+    #[inline]
+    pub(crate) fn are_removals_behind(&self) -> bool {
+        self.time.removals == Removals::Behind && !runtime::mutant!("removals.slow_no_writer")
     }
 
     /// Whether it may need a time entry that no request has caused.

@@ -4,7 +4,7 @@ use raft::{Index, Time};
 
 use super::group_clock::GroupClock;
 use super::machine::Machine;
-use crate::app::LoggedTime;
+use crate::app::{LoggedTime, Removals};
 
 /// What a replica knows of its group's time.
 #[derive(Default)]
@@ -14,6 +14,7 @@ pub(super) struct Timekeeping {
     pub(super) logged: Option<LoggedTime>,
     /// The earliest time at which its state changes by itself, in milliseconds since 1970.
     pub(super) due_ms: u64,
+    pub(super) removals: Removals,
     pub(super) entry: TimeEntry,
     /// The choice of its next time entry has missed blocks, which are being loaded.
     pub(super) is_postponed: bool,

@@ -67,7 +67,7 @@ pub(crate) enum Cause {
     #[default]
     NoLeader,
     NoRoom,
-    /// The store slows writers.
+    /// Writers are slowed, because the store or the removal of keys is behind.
     Slowed,
 }
 
