@@ -98,7 +98,7 @@ enum What {
     Redis {
         #[command(flatten)]
         servers: Servers,
-        /// Measured seconds of each cell.
+        /// The seconds at which each measured run aims. One that takes half of them counts.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
     },
@@ -106,7 +106,7 @@ enum What {
     Tls {
         #[command(flatten)]
         servers: Servers,
-        /// Measured seconds of each cell.
+        /// The seconds at which each measured run aims. One that takes half of them counts.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
     },
@@ -125,7 +125,7 @@ enum What {
         cells: etcd::Cells,
         #[command(flatten)]
         servers: Servers,
-        /// Measured seconds of each cell.
+        /// The seconds at which each measured run aims. One that takes half of them counts.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
     },
@@ -137,7 +137,7 @@ enum What {
     Watches {
         #[command(flatten)]
         servers: Servers,
-        /// Measured seconds of each cell.
+        /// The seconds at which each measured run aims. One that takes half of them counts.
         #[arg(long, default_value_t = 2.0)]
         seconds: f64,
     },

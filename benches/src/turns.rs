@@ -43,6 +43,7 @@ impl Turns {
     /// Measures one shape on one target, once.
     pub(crate) fn cell(self, target: &dyn Target, shape: Shape, device: &Device) -> anyhow::Result<Cell> {
         self.long_run(FIRST_REQUESTS, |requests| run(target, shape, requests, device))
+            .with_context(|| format!("{shape:?} on {}", target.name()))
     }
 
     /// Measures every row on every side. `run` gets the numbers of a row and a side, and the requests to send.

@@ -32,7 +32,7 @@ pub struct Settings {
     /// Rounds; the ratios are medians over them.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Measured seconds of each cell.
+    /// The seconds at which each measured run aims. One that takes half of them counts.
     #[arg(long, default_value_t = 0.7)]
     seconds: f64,
     /// The -r of redis-benchmark: this many keys, fields and members instead of one. Pops and ranges always find 100,000 elements.

@@ -42,12 +42,13 @@ fn a_full_cluster_refuses_to_grow_until_a_policy_evicts() {
 }
 
 /// Eight connections write new keys, 64,000 at a time. After 1.6 million they go on until the data is small beside that load.
-fn assert_removals_keep_up(shards: u16, settings: &str, deadline: &[&str]) {
+/// Returns its largest size.
+fn await_removals(shards: u16, settings: &str, deadline: &[&str]) -> u64 {
     let cluster = start(Options { nodes: 1, shards, groups: Some(1), ..Options::default() });
     let address = cluster.address(1);
     lines(&mut connect(address), &format!("CONFIG SET {settings}"));
     let write = |writer: u32| {
-        let (client, mut bytes) = (&mut connect(address), 0);
+        let (client, mut bytes, mut peak) = (&mut connect(address), 0, 0);
         let keeps_up = (0..150).any(|round| {
             let keys = Vec::from_iter((0..8000).map(|key| format!("{writer}.{round}.{key}")));
             let set = |key| {
@@ -56,18 +57,24 @@ fn assert_removals_keep_up(shards: u16, settings: &str, deadline: &[&str]) {
             let replies = client.pipeline(&Vec::from_iter(keys.iter().map(String::as_str).map(set))).unwrap();
             assert_eq!(replies.iter().find(|reply| reply.error_code().is_some()), None);
             bytes = info_number(client, "used_memory_dataset").unwrap();
+            peak = peak.max(bytes);
             round >= 25 && bytes < 10_000_000
         });
         assert!(keeps_up, "{bytes} bytes on {shards} shards, with {settings} {deadline:?}");
+        peak
     };
-    std::thread::scope(|scope| (0..8).for_each(|writer| drop(scope.spawn(move || write(writer)))));
+    std::thread::scope(|scope| {
+        let writers = Vec::from_iter((0..8).map(|writer| scope.spawn(move || write(writer))));
+        writers.into_iter().map(|writer| writer.join().unwrap()).max().unwrap()
+    })
 }
 
 #[test]
 fn deep_pipelines_outrun_neither_evictions_nor_expiry() {
     for shards in [1, 2] {
-        assert_removals_keep_up(shards, "maxmemory 2mb maxmemory-policy allkeys-lru", &[]);
-        assert_removals_keep_up(shards, "maxmemory 0", &["PX", "1"]);
+        let peak = await_removals(shards, "maxmemory 2mb maxmemory-policy allkeys-lru", &[]);
+        assert!(peak < 10_000_000, "{peak} bytes are more than the limit and twice the writes in flight");
+        await_removals(shards, "maxmemory 0", &["PX", "1"]);
     }
 }
 

@@ -467,6 +467,7 @@ impl Kv {
         self.choose_deferred_removal(request, unix_ms)
             .or_else(|| self.choose_eviction(unix_ms))
             .or_else(|| self.choose_pruning(request, unix_ms))
+            .or_else(|| self.choose_overdue_removal(request, unix_ms))
             .or_else(|| {
                 (self.deadline_ms() <= unix_ms && self.expires_for(request, unix_ms)).then(|| {
                     let removal = match Command::decode(request) {

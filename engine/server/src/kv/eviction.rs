@@ -207,8 +207,9 @@ impl Kv {
     }
 
     pub(super) fn evict(&mut self, keys: &List<'_>, is_volatile: bool) {
-        // The writes since the choice of these keys still count for the next.
-        self.eviction.writes = self.eviction.writes.min(KEYS_MAX).saturating_sub(keys.len() as u64 / 2);
+        // The writes since the choice of these keys still count, so that the next eviction can be twice as large.
+        let count = keys.len() as u64;
+        self.eviction.writes = self.eviction.writes.saturating_sub(count / 2).min(count);
         for (db, key) in keys.in_databases() {
             let must_stay = is_volatile && self.expires(db, key) == Some(None);
             if !must_stay && self.remove(db, key) {

@@ -276,6 +276,8 @@ impl Kv {
                 settled: self.statistics.deadlines - self.owed_deadlines().saturating_sub(expired.len()),
                 ..self.group.last_removal
             };
+        } else if range.is_some_and(|range| !range.is_empty()) {
+            (self.group.last_removal.at_ms, self.group.last_removal.has_left_due) = (now_ms, false);
         }
         self.follow_cold_expiry(range);
         let before = self.statistics.expired_total;

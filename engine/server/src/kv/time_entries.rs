@@ -73,20 +73,22 @@ impl Kv {
             && !runtime::mutant!("expiry.joins_evictions")
     }
 
-    /// The removal that is due before any request: because the last entry has spared all expired keys, so that it takes turns with
-    /// evictions, or because the leader is never idle.
+    /// The removal that is due before `request` because the last entry has spared all expired keys. So it takes turns with evictions.
     pub(super) fn choose_deferred_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
-        let is_its_turn = (self.group.last_removal.next == NextEntry::Removal || self.is_removal_overdue(ms))
-            && self.names_ranges()
-            && !matches!(Command::decode(request), Ok(Command::Expire { .. }));
-        is_its_turn.then(|| self.choose_removal(ms))?
+        (self.group.last_removal.next == NextEntry::Removal)
+            .then(|| self.choose_removal_before(request, ms))?
     }
 
-    /// Whether resident keys have long been due without a removal, or writers are getting ahead of the removals.
-    fn is_removal_overdue(&self, ms: u64) -> bool {
+    /// The removal that waits for no idle moment, because keys have long been due or writers are getting ahead.
+    pub(super) fn choose_overdue_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
         let due_ms = self.databases.first_due.deadline_ms().max(self.group.last_removal.at_ms);
         let is_overdue = due_ms.saturating_add(OVERDUE_MS) <= ms || self.owed_deadlines() > DEADLINES_MAX;
-        is_overdue && !self.has_cold_blocks()
+        (is_overdue && !self.has_cold_blocks()).then(|| self.choose_removal_before(request, ms))?
+    }
+
+    fn choose_removal_before(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
+        let is_removal = matches!(Command::decode(request), Ok(Command::Expire { .. }));
+        (self.names_ranges() && !is_removal).then(|| self.choose_removal(ms))?
     }
 
     /// The entry that removes the next expired keys. `None`: none is due, or their blocks must be loaded first.
@@ -113,9 +115,9 @@ impl Kv {
 
     /// The deadlines that writes have added, and that no removal has made up for. They add up only while removals leave keys due.
     pub(super) fn owed_deadlines(&self) -> usize {
-        let LastRemoval { has_left_due, settled, .. } = self.group.last_removal;
+        let LastRemoval { at_ms, has_left_due, settled, .. } = self.group.last_removal;
         let added = self.statistics.deadlines.saturating_sub(settled);
-        match has_left_due {
+        match has_left_due && self.databases.now_ms < at_ms.saturating_add(2 * OVERDUE_MS) {
             _ if self.has_cold_blocks() => 0,
             true => added,
             false => added.min(DEADLINES_MAX - REMOVED_MAX),
@@ -151,7 +153,7 @@ impl Kv {
 
 #[cfg(test)]
 mod tests {
-    use node::app::{App, Matter};
+    use node::app::{App, Matter, Removals};
     use redis::List;
 
     use super::*;
@@ -215,7 +217,7 @@ mod tests {
         let entry = kv.choose_removal(ms).unwrap();
         kv.statistics.deadlines += 40_000;
         kv.replay(raft::Index(1), &entry).unwrap();
-        assert!(kv.is_expiry_behind() && kv.owed_deadlines() == 40_000 - REMOVED_MAX);
+        assert_eq!((kv.status(None).removals, kv.owed_deadlines()), (Removals::Behind, 40_000 - REMOVED_MAX));
 
         let entry = kv.choose_removal(ms).unwrap();
         kv.replay(raft::Index(1), &entry).unwrap();
@@ -235,6 +237,19 @@ mod tests {
             assert_eq!(entry.is_some(), is_due, "{after_ms} {added}");
             entry.into_iter().for_each(|due| drop(kv.replay(raft::Index(1), &due.into_command().unwrap())));
         }
+    }
+
+    #[test]
+    fn a_removal_that_a_lock_keeps_from_all_keys_is_not_repeated_and_slows_no_writer() {
+        let (mut cluster, ms) = expiring(0);
+        let (kv, request) = (&mut cluster.groups[0], Command::Get { key: b"absent" }.to_vec());
+        kv.replay(raft::Index(1), &kv.choose_removal(ms).unwrap()).unwrap();
+        kv.statistics.deadlines += 40_000;
+        kv.group.spared = Some(redis::cross_group::Spared::After(ms - KEYS));
+        let (later_ms, len) = (ms + OVERDUE_MS, kv.len());
+        kv.replay(raft::Index(2), &kv.choose_overdue_removal(&request, later_ms).unwrap()).unwrap();
+        assert_eq!((kv.len(), kv.status(None).removals), (len, Removals::Routine));
+        assert_eq!(kv.choose_overdue_removal(&request, later_ms + 1), None);
     }
 
     #[test]

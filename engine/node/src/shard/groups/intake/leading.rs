@@ -36,6 +36,7 @@ impl<D: Disk> Intake<'_, D> {
         let led = if allowed > 0 { self.lead_admitted(number, &requests[..allowed]) } else { 0 };
         if led == allowed && allowed < requests.len() {
             runtime::mark!("write.awaits_removal");
+            self.groups[number].await_log();
             self.note_slowed(number);
         }
         led
