@@ -26,6 +26,9 @@ use crate::verdict::{Settings, Verdict, judge};
 /// Of the ratio to Redis in the clear so much is left under TLS.
 const GOAL: f64 = 0.9;
 
+/// A run has at least this many requests for each connection, since its time includes the handshakes.
+const REQUESTS_PER_HANDSHAKE_MIN: u64 = 300;
+
 const PIPELINES: [u64; 3] = [1, 16, 128];
 
 /// A server that is asked under TLS.
@@ -44,6 +47,7 @@ impl Target for UnderTls<'_> {
     }
 
     fn load(&self, shape: Shape, requests: u64) -> anyhow::Result<Run> {
+        let requests = requests.max(shape.connections * REQUESTS_PER_HANDSHAKE_MIN);
         let mut command = load::command(self.side.address, shape, requests);
         command.args(["--tls", "--cacert"]).arg(&self.ca);
         load::run_command(command, requests)

@@ -54,9 +54,11 @@ fn await_removals(shards: u16, settings: &str, deadline: &[&str]) -> u64 {
             let set = |key| {
                 Vec::from_iter(["SET", key, "value"].iter().chain(deadline).copied().map(str::as_bytes))
             };
-            let replies = client.pipeline(&Vec::from_iter(keys.iter().map(String::as_str).map(set))).unwrap();
+            let replies = client
+                .pipeline(&Vec::from_iter(keys.iter().map(String::as_str).map(set)))
+                .expect("the node lives");
             assert_eq!(replies.iter().find(|reply| reply.error_code().is_some()), None);
-            bytes = info_number(client, "used_memory_dataset").unwrap();
+            bytes = info_number(client, "used_memory_dataset").expect("INFO has it");
             peak = peak.max(bytes);
             round >= 25 && bytes < 10_000_000
         });
@@ -65,7 +67,7 @@ fn await_removals(shards: u16, settings: &str, deadline: &[&str]) -> u64 {
     };
     std::thread::scope(|scope| {
         let writers = Vec::from_iter((0..8).map(|writer| scope.spawn(move || write(writer))));
-        writers.into_iter().map(|writer| writer.join().unwrap()).max().unwrap()
+        writers.into_iter().map(|writer| writer.join().expect("removals keep up")).fold(0, u64::max)
     })
 }
 

@@ -273,7 +273,7 @@ impl Kv {
                     && (next.deadline_ms()..end.deadline_ms()).contains(&until_ms),
                 at_ms: now_ms,
                 has_left_due: end.deadline_ms() <= until_ms,
-                settled: self.statistics.deadlines - self.owed_deadlines().saturating_sub(expired.len()),
+                settled: self.settled_after(expired.len()),
                 ..self.group.last_removal
             };
         } else if range.is_some_and(|range| !range.is_empty()) {

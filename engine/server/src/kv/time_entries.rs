@@ -47,6 +47,11 @@ pub(super) enum NextEntry {
     Removal,
 }
 
+/// The deadlines that removals take for each one that is owed. Writers that are far ahead have left a backlog, which must go too.
+fn catch_up_factor(owed: usize) -> usize {
+    if owed > DEADLINES_MAX { 2 } else { 1 }
+}
+
 impl Kv {
     /// Whether its leader names the range of each removal.
     pub(super) fn names_ranges(&self) -> bool {
@@ -124,6 +129,12 @@ impl Kv {
         }
     }
 
+    /// The value of [`LastRemoval::settled`] after a removal of `count` deadlines.
+    pub(super) fn settled_after(&self, count: usize) -> usize {
+        let owed = self.owed_deadlines();
+        self.statistics.deadlines - owed.saturating_sub(count / catch_up_factor(owed))
+    }
+
     /// Whether writers add deadlines faster than their keys are removed.
     #[inline]
     pub(super) fn is_expiry_behind(&self) -> bool {
@@ -136,8 +147,9 @@ impl Kv {
     /// removals keep up.
     fn due_deadlines(&self, now_ms: u64) -> Range<Position> {
         let (first, reached) = (self.databases.first_due, self.group.last_removal.reached);
-        let mut steps_left =
-            (REMOVED_MAX + self.owed_deadlines()).min(OVERDUE_DEADLINES_MAX) * DEADLINE_STEPS;
+        let owed = self.owed_deadlines();
+        let count = REMOVED_MAX + owed * catch_up_factor(owed);
+        let mut steps_left = count.min(OVERDUE_DEADLINES_MAX) * DEADLINE_STEPS;
         // The deadline of a locked key stays the first.
         let passes_locked = self.spared_keys().is_some() && !runtime::mutant!("expiry.stays_at_locked_key");
         let from = reached.filter(|_| passes_locked).map_or(first, |reached| reached.max(first));
@@ -217,7 +229,10 @@ mod tests {
         let entry = kv.choose_removal(ms).unwrap();
         kv.statistics.deadlines += 40_000;
         kv.replay(raft::Index(1), &entry).unwrap();
-        assert_eq!((kv.status(None).removals, kv.owed_deadlines()), (Removals::Behind, 40_000 - REMOVED_MAX));
+        assert_eq!(
+            (kv.status(None).removals, kv.owed_deadlines()),
+            (Removals::Behind, 40_000 - REMOVED_MAX / 2)
+        );
 
         let entry = kv.choose_removal(ms).unwrap();
         kv.replay(raft::Index(1), &entry).unwrap();
