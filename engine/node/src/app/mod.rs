@@ -462,7 +462,7 @@ pub struct Fed {
 pub struct Status {
     /// Before this time, in milliseconds since 1970, no [write is due](Matter::Due).
     pub due_ms: u64,
-    /// How pressing those of the writes are that remove keys.
+    /// How pressing its evictions and its removals of expired keys are.
     pub removals: Removals,
     /// The time of its log, if it keeps that running when the wall clocks are set back.
     pub time: Option<LoggedTime>,

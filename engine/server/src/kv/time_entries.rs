@@ -13,12 +13,14 @@ use super::expiry::REMOVED_MAX;
 use super::hash::Position;
 use super::machine::Kv;
 
-/// The most deadlines in the range of one entry, which take a few milliseconds.
+/// The most deadlines in the range of one entry while removals keep up. They take a few milliseconds.
 const DEADLINES_MAX: usize = 4096;
 /// The same while writers are ahead of the removals.
 const OVERDUE_DEADLINES_MAX: usize = 32 << 10;
 /// An idle leader removes expired keys each second. After this long the removal waits for no idle moment.
 const OVERDUE_MS: u64 = 2000;
+/// Owed deadlines stop adding up this long after the last removal, since clients may have deleted the keys that it left.
+const OWED_FOR_MS: u64 = 2 * OVERDUE_MS;
 /// In the choice of a range a deadline counts as this many deleted ones.
 const DEADLINE_STEPS: usize = 4;
 
@@ -29,6 +31,7 @@ pub(super) struct LastRemoval {
     pub(super) reached: Option<Position>,
     /// All keys that were due were locked.
     pub(super) has_only_spared: bool,
+    /// The time of its group when it was applied.
     pub(super) at_ms: u64,
     /// Its range has ended before the last deadline that was due.
     pub(super) has_left_due: bool,
@@ -119,10 +122,10 @@ impl Kv {
     }
 
     /// The deadlines that writes have added, and that no removal has made up for. They add up only while removals leave keys due.
-    pub(super) fn owed_deadlines(&self) -> usize {
+    fn owed_deadlines(&self) -> usize {
         let LastRemoval { at_ms, has_left_due, settled, .. } = self.group.last_removal;
         let added = self.statistics.deadlines.saturating_sub(settled);
-        match has_left_due && self.databases.now_ms < at_ms.saturating_add(2 * OVERDUE_MS) {
+        match has_left_due && self.databases.now_ms < at_ms.saturating_add(OWED_FOR_MS) {
             _ if self.has_cold_blocks() => 0,
             true => added,
             false => added.min(DEADLINES_MAX - REMOVED_MAX),
