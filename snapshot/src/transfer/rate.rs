@@ -44,6 +44,14 @@ impl RateLimit {
         self.bytes_per_second = bytes_per_second;
     }
 
+    /// How long it takes until the bucket is full. `None`: it is.
+    pub fn time_to_fill(&mut self, now: Duration) -> Option<Duration> {
+        self.fill(now);
+        let missing = i128::from(self.burst_bytes) * NANOS - self.tokens;
+        let micros = missing.div_euclid(1000 * i128::from(self.bytes_per_second)) + 1;
+        (missing > 0).then(|| Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)))
+    }
+
     /// Lets `bytes` pass now.
     ///
     /// # Errors

@@ -280,10 +280,11 @@ impl Builder {
 
     /// While others are served, a shard sends snapshots to nodes that lack them no faster than this, or than four times
     /// what its log writes if that is more: less for steadier answers, more for nodes that are back sooner. While no client is served it
-    /// sends 256 MiB a second. At least 1; default 8 MiB.
+    /// sends 256 MiB a second. At least 1. By default the pace is 8 MiB or more, as the latency of the requests allows.
     #[must_use]
     pub fn transfer_bytes_per_second(mut self, bytes: u64) -> Builder {
         self.config.options.transfer_mib_per_second = Mib::from_bytes(bytes);
+        self.config.options.transfer_max_mib_per_second = Some(Mib::from_bytes(bytes));
         self
     }
 

@@ -154,6 +154,12 @@ impl Measure for Times {
     }
 }
 
+/// The latencies of the reads and writes that the leaders of some shards have answered.
+pub(crate) fn latencies_of<'m>(shards: impl Iterator<Item = &'m ShardMetrics>) -> Distribution {
+    let all = shards.flat_map(|shard| [shard.commit.value(), shard.read.value()]).reduce(Value::join);
+    if let Some(Value::Times(all)) = all { all } else { Distribution::default() }
+}
+
 impl ShardMetrics {
     /// Starts the counters of INFO anew, for CONFIG RESETSTAT.
     pub fn reset_statistics(&self) {
@@ -192,7 +198,7 @@ pub(crate) enum Value {
 }
 
 /// The number of durations in each bucket, and the sum of all durations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Distribution {
     pub(crate) buckets: [u64; BUCKETS],
     pub(crate) total_us: u64,
@@ -221,6 +227,14 @@ impl Distribution {
         });
         let bound = place.and_then(|place| Spread::BOUNDS_US.get(place)).or(Spread::BOUNDS_US.last());
         if wanted == 0 { 0 } else { bound.copied().unwrap_or(0) }
+    }
+
+    /// The same percentile, interpolated within its bucket.
+    pub(crate) fn estimate_us(&self, percent: u64) -> u64 {
+        let bound = self.within(percent);
+        let (before, inside) = self.buckets.split_at(Spread::place(bound));
+        let rank = (self.count() * percent).div_ceil(100) - before.iter().sum::<u64>();
+        bound / 2 + bound / 2 * rank.min(inside[0]) / inside[0].max(1)
     }
 }
 

@@ -80,7 +80,8 @@ impl Options {
         Options::checked(Layers::resolve(SETTINGS, &args.flags(), environment, file)?)
     }
 
-    fn checked(layers: Layers) -> Result<(Options, Layers), SettingsError> {
+    fn checked(mut layers: Layers) -> Result<(Options, Layers), SettingsError> {
+        layers.fall_back("transfer_max_mib_per_second", "transfer_mib_per_second", "256");
         let options = Options::from_layers(&layers)?;
         let shards = crate::data_dir::shards_of(&options.data, options.shards);
         let is_advertised = options.advertise.is_some();

@@ -85,6 +85,12 @@ impl Layers {
         Ok(Layers { settings, values })
     }
 
+    /// Gives a setting without a value that of an `other` one if the user has set that, and else a default.
+    pub(super) fn fall_back(&mut self, name: &'static str, other: &str, default: &str) {
+        let given = self.values.get(other).filter(|(_, origin)| *origin != Origin::Default).cloned();
+        self.values.entry(name).or_insert(given.unwrap_or((default.to_owned(), Origin::Default)));
+    }
+
     /// The value of `name`, parsed; `None` if no layer gives one.
     ///
     /// # Errors

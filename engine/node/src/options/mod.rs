@@ -190,10 +190,11 @@ options! {
     /// While clients are served, a shard saves no faster than this, or than twice what its log writes: less for steadier
     /// answers, more for shorter logs
     save_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
-    /// While clients are served, a shard sends replicas to new nodes, and to nodes that were away, no faster than this, or than four times
-    /// what its log writes: less for steadier answers, more for nodes that are back sooner. Slots move between groups
-    /// no faster than this, too
+    /// The pace at which a shard sends replicas and slots while clients are served: less for steadier answers, more for quicker moves.
+    /// Replicas go at four times what the shard's log writes if that is more
     transfer_mib_per_second: Mib, "MIB", Is("8"), 1..=1048576;
+    /// That pace rises up to this while the clients' latency allows it
+    transfer_max_mib_per_second: Option<Mib>, "MIB", Found("256; if --transfer-mib-per-second is given, that pace stays"), 1..=1048576;
     /// Memory for the keys that are saved; what is more is read from the snapshot files
     state_memory_mib: Option<Mib>, "MIB", Found("1024, or a quarter of what the process may use"), 1..=1048576;
     /// Memory for parts of the snapshot files that are read
@@ -225,6 +226,16 @@ options! {
     tls_client_certs: ClientCertificates, "HOW", Is("required");
     /// Serve every client that reaches this node, without a password and without proof that a peer belongs to the cluster
     insecure: bool, "BOOL", Is("false");
+}
+
+impl Options {
+    /// The highest pace of transfers beside clients. A program that has changed only the lowest has set a fixed pace.
+    pub(crate) fn transfer_bytes_per_second_max(&self) -> u64 {
+        let is_set = self.transfer_mib_per_second != Options::default().transfer_mib_per_second;
+        self.transfer_max_mib_per_second
+            .or(is_set.then_some(self.transfer_mib_per_second))
+            .map_or(u64::MAX, Mib::bytes)
+    }
 }
 
 impl Setting {

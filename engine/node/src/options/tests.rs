@@ -35,6 +35,14 @@ fn resolve(flags: &[&str]) -> Result<Options, String> {
         .map_err(|e| e.to_string())
 }
 
+#[test]
+fn a_pace_that_is_given_does_not_rise_unless_its_bound_is_given_too() {
+    let most = |flags| resolve(flags).unwrap().transfer_bytes_per_second_max() >> 20;
+    assert_eq!(most(&[]), 256);
+    assert_eq!(most(&["--transfer-mib-per-second=8"]), 8);
+    assert_eq!(most(&["--transfer-mib-per-second=8", "--transfer-max-mib-per-second=50"]), 50);
+}
+
 #[track_caller]
 fn refused(flags: &[&str], words: &[&str]) {
     let message = resolve(flags).expect_err("must be refused");
@@ -174,6 +182,7 @@ fn values_that_make_no_sense_are_refused() {
     refused(&["--snapshot-after-mib=0"], &["snapshot_after_mib", "1 to 2048"]);
     refused(&["--state-memory-mib=0"], &["state_memory_mib", "1 to 1048576"]);
     refused(&["--save-mib-per-second=0"], &["save_mib_per_second", "1 to 1048576"]);
+    refused(&["--transfer-max-mib-per-second=0"], &["transfer_max_mib_per_second", "1 to 1048576"]);
     refused(&["--transfer-mib-per-second=0"], &["transfer_mib_per_second", "1 to 1048576"]);
     refused(&["--mapped-memory-mib=1048577"], &["mapped_memory_mib", "1 to 1048576"]);
     refused(&["--check-at-start-mib=0"], &["check_at_start_mib", "1 to 1048576"]);

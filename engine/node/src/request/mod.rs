@@ -24,7 +24,7 @@ pub use crate::base::wire::{Class, Lane, Routing};
 pub use machine::call::{CallAnswer, Outcome};
 pub use retry::Retried;
 pub(crate) use retry::Retry;
-pub use ticket::{Form, Purpose, Ticket};
+pub use ticket::{Form, Purpose, Sponsor, Ticket};
 
 /// Where an answer goes. It is a plain value, so that it can cross the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

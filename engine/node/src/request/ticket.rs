@@ -41,6 +41,8 @@ pub enum Purpose {
         round: u16,
         /// The group that is asked.
         group: GroupId,
+        /// For whom the transaction works.
+        sponsor: Sponsor,
     },
     /// It confirms that the group's router takes the connection's requests again.
     Resume,
@@ -52,6 +54,15 @@ pub enum Purpose {
     Query,
     /// It is dropped.
     Dropped,
+}
+
+/// For whom a transaction works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sponsor {
+    /// Clients wait for it.
+    Clients,
+    /// It is the cluster's own work, so the time of its steps is no latency of clients.
+    Cluster,
 }
 
 /// How the statistics count a whole reply.
@@ -110,6 +121,15 @@ impl ReplyTo {
     #[inline]
     pub fn part(socket: SocketId, reply: u64, part: u32) -> ReplyTo {
         ReplyTo::Client(Ticket::new(socket, reply, Purpose::Part(part)))
+    }
+
+    /// Whether it takes the answer to a step that this node makes for the cluster.
+    #[inline]
+    pub(crate) fn is_for_cluster(&self) -> bool {
+        matches!(
+            self,
+            ReplyTo::Client(Ticket { purpose: Purpose::Step { sponsor: Sponsor::Cluster, .. }, .. })
+        )
     }
 
     /// The ticket, if a front of this node has made the request.

@@ -221,9 +221,9 @@ impl Host<'_> {
         self.groups.hosts_of_keys()
     }
 
-    /// The count of the requests that this shard's leaders have taken.
-    pub fn requests_led(&self) -> u64 {
-        self.groups.led
+    /// Whether the pace lets a slot move go on after a round of `bytes`. If not, a turn begins when it will.
+    pub fn pace_slots(&mut self, bytes: u64) -> bool {
+        self.turn.pacer.take_slots(self.turn.now, bytes).map_err(|time| self.turn.wake_by(time)).is_ok()
     }
 
     /// Asks for a turn no later than `time`.

@@ -37,6 +37,7 @@ mod receiving;
 mod relocation;
 mod remote_files;
 mod rounds;
+mod send_pace;
 pub mod settings;
 mod stopping;
 pub(crate) mod store;

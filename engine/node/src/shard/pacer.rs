@@ -9,7 +9,8 @@
 //! | compaction | no limit | `--save-mib-per-second`, or eight times the rate of all logs | no limit while a group has many runs |
 //! | the zeros of a new segment file | no limit | as fast as the log uses its room up | |
 //! | maintenance | 4 slices a turn | optional work: a slice in 8 ms | as many slices as a flush |
-//! | sending snapshots, and entries for a replica that moves | 256 MiB/s | `--transfer-mib-per-second`, or four times the log's rate | |
+//! | sending snapshots, and entries for a replica that moves | 256 MiB/s | the [`SendPace`], or four times the log's rate | |
+//! | moving slots, from the same budget | 256 MiB/s | the [`SendPace`] | |
 //! | receiving snapshots, backups | 256 MiB/s | the same | |
 //! | scrubbing the log, and sorted files | 4 MiB/s | the same | |
 //! | writers | no limit | no limit | as the [`Throttle`] allows |
@@ -27,7 +28,9 @@ use raft::Time;
 use runtime::REST;
 use snapshot::{Pause, RateLimit, Rest, TRANSFER_BURST_BYTES, TRANSFER_BYTES_PER_SECOND};
 
+use crate::metrics::Distribution;
 use crate::options::Options;
+use crate::shard::send_pace::{Demand, SendPace};
 use crate::shard::throttle::Throttle;
 
 /// Requests served within this time count as load.
@@ -125,12 +128,13 @@ pub(super) struct Activity {
 pub(super) struct Pacer {
     now: Time,
     flush_rate_min: u64,
-    send_rate_min: u64,
+    send_pace: SendPace,
     loaded_until: Time,
     log_bytes: u64,
     /// The log's bytes per second, and the time and count of their last measurement.
     log_rate: u64,
     measured: (Time, u64),
+    is_review_due: bool,
     flush: Rc<RefCell<FlushGate>>,
     compaction: Rc<RefCell<FlushGate>>,
     /// Some shard of the node is under load.
@@ -143,11 +147,7 @@ pub(super) struct Pacer {
 impl Pacer {
     /// `hurries` is shared with the store's loader, which reads faster while it is set.
     pub(super) fn new(now: Time, options: &Options, hurries: Rc<Cell<bool>>) -> Pacer {
-        let rates = (options.save_mib_per_second.bytes(), options.transfer_mib_per_second.bytes());
-        Pacer::with_rates(now, rates, hurries)
-    }
-
-    fn with_rates(now: Time, (flush, send): (u64, u64), hurries: Rc<Cell<bool>>) -> Pacer {
+        let flush = options.save_mib_per_second.bytes();
         let transfer = |()| RateLimit::new(TRANSFER_BYTES_PER_SECOND, TRANSFER_BURST_BYTES, since_start(now));
         let gate = |burst_bytes, hurries| FlushGate {
             limit: RateLimit::new(flush.max(1), burst_bytes, since_start(now)),
@@ -162,11 +162,12 @@ impl Pacer {
         Pacer {
             now,
             flush_rate_min: flush.max(1),
-            send_rate_min: send,
+            send_pace: SendPace::new(options),
             loaded_until: Time(0),
             log_bytes: 0,
             log_rate: 0,
             measured: (now, 0),
+            is_review_due: false,
             flush: Rc::new(gate(FLUSH_BURST_BYTES, hurries).into()),
             compaction: Rc::new(gate(COMPACTION_BURST_BYTES, Rc::default()).into()),
             is_node_loaded: false,
@@ -185,8 +186,7 @@ impl Pacer {
         self.log_bytes = activity.log_bytes;
         let is_measured = self.measure_log_rate();
         if activity.has_transfers {
-            let rate = send_rate(self.load(), self.send_rate_min);
-            self.transfers[Transfer::Send as usize].set_rate(since_start(now), rate);
+            self.set_send_rate(now);
         }
         let mut gate = self.flush.borrow_mut();
         if is_measured {
@@ -203,6 +203,14 @@ impl Pacer {
         }
     }
 
+    /// Adapts the pace of transfers to the node's `latencies`, if [`Pacer::observe`] has just measured.
+    #[inline]
+    pub(super) fn follow_latencies(&mut self, latencies: impl FnOnce() -> Distribution) {
+        if std::mem::take(&mut self.is_review_due) {
+            self.send_pace.review(latencies());
+        }
+    }
+
     /// False: the last measurement is still new.
     fn measure_log_rate(&mut self) -> bool {
         let (at, bytes) = self.measured;
@@ -212,7 +220,7 @@ impl Pacer {
         }
         let grown = u128::from(self.log_bytes.saturating_sub(bytes));
         self.log_rate = u64::try_from(grown * 1_000_000 / elapsed.as_micros()).unwrap_or(u64::MAX);
-        self.measured = (self.now, self.log_bytes);
+        (self.measured, self.is_review_due) = ((self.now, self.log_bytes), true);
         true
     }
 
@@ -223,15 +231,43 @@ impl Pacer {
 
     /// Lets a transfer move `bytes`, or says when to ask again.
     pub(super) fn take(&mut self, now: Time, transfer: Transfer, bytes: u64) -> Result<(), Time> {
-        self.transfers[transfer as usize].take(since_start(now), bytes).map_err(|wait| now + wait)
+        let taken = self.transfers[transfer as usize].take(since_start(now), bytes);
+        if matches!(transfer, Transfer::Send) {
+            self.send_pace.note(if taken.is_ok() { Demand::Met } else { Demand::Unmet });
+        }
+        taken.map_err(|wait| now + wait)
+    }
+
+    /// Sets the rate of the budget for sending, and returns it.
+    fn set_send_rate(&mut self, now: Time) -> u64 {
+        let rate = send_rate(self.load(), self.send_pace.bytes_per_second());
+        self.transfers[Transfer::Send as usize].set_rate(since_start(now), rate);
+        rate
     }
 
     /// The same for entries that go to the receiver of a replica. They share the rate of snapshots, since a short log takes a snapshot's place.
     #[cold]
     pub(super) fn take_entries(&mut self, now: Time, bytes: u64) -> Result<(), Time> {
-        let rate = send_rate(self.load(), self.send_rate_min);
-        self.transfers[Transfer::Send as usize].set_rate(since_start(now), rate);
+        self.set_send_rate(now);
         self.take(now, Transfer::Send, bytes)
+    }
+
+    /// The same for a round of a slot move. It waits until the budget is full, so its rounds are evenly spaced and replicas go first.
+    #[cold]
+    pub(super) fn take_slots(&mut self, now: Time, bytes: u64) -> Result<(), Time> {
+        let rate = self.set_send_rate(now);
+        if let Some(wait) = self.transfers[Transfer::Send as usize].time_to_fill(since_start(now)) {
+            runtime::mark!("moving.rests");
+            self.send_pace.note(Demand::Unmet);
+            return Err(now + wait);
+        }
+        // The budget's rate follows the log, which a move itself fills. So the round pays for the time that it takes at the pace.
+        let pace = if self.send_pace.has_clients() {
+            self.send_pace.bytes_per_second()
+        } else {
+            TRANSFER_BYTES_PER_SECOND
+        };
+        self.take(now, Transfer::Send, bytes.saturating_mul(rate) / pace)
     }
 
     /// When a chore may take its next step.
@@ -406,7 +442,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn pacer() -> Pacer {
-        Pacer::with_rates(Time(1_000_000), (16 * MIB, 8 * MIB), Rc::default())
+        let save_mib_per_second = crate::options::Mib::from_bytes(16 * MIB);
+        Pacer::new(Time(1_000_000), &Options { save_mib_per_second, ..Options::default() }, Rc::default())
     }
 
     fn activity(has_requests: bool, log_bytes: u64) -> Activity {
@@ -425,6 +462,27 @@ mod tests {
         assert_eq!(send_rate(Some(least), least), least * SEND_TIMES_LOG);
         assert_eq!([send_rate(Some(most), least), send_rate(Some(0), u64::MAX)], [most; 2]);
         assert_eq!(send_rate(Some(0), 0), 1, "slow, and not never");
+    }
+
+    /// The MiB that a slot move and a snapshot get in a second, in which the log takes 100 MiB.
+    fn shared(pacer: &mut Pacer, has_snapshot: bool) -> [u64; 2] {
+        let (began, mut slices) = (pacer.now.0, [0; 2]);
+        for now in (began..began + 1_000_000).step_by(50).map(Time) {
+            pacer.observe(now, activity(true, pacer.log_bytes + 100 * MIB / 20_000), || None);
+            slices[0] += u64::from(pacer.take_slots(now, SLICE as u64).is_ok());
+            slices[1] += u64::from(has_snapshot && pacer.take(now, Transfer::Send, SLICE as u64).is_ok());
+        }
+        slices.map(|count| count * SLICE as u64 / MIB)
+    }
+
+    #[test]
+    fn a_slot_move_keeps_the_pace_whatever_the_log_takes_and_lets_replicas_go_first() {
+        let mut pacer = pacer();
+        shared(&mut pacer, false);
+        assert!(matches!(shared(&mut pacer, false), [7..=8, 0]));
+        assert!(matches!(shared(&mut pacer, true), [0, 250..=260]));
+        pacer.follow_latencies(Distribution::default);
+        assert!(matches!(shared(&mut pacer, false), [200..=256, 0]), "no client is served");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use redis::pack::Pack;
 use runtime::SocketId;
 
 use super::Coordinator;
-use node::request::{Outcome, Purpose, ReplyTo, Ticket};
+use node::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
 
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
@@ -28,12 +28,13 @@ pub(crate) struct StepId {
     pub(crate) group: GroupId,
     /// The connection that counts as the writer of the step's changes.
     pub(super) writer: SocketId,
+    sponsor: Sponsor,
 }
 
 impl StepId {
     /// That of a step whose answer is dropped.
     pub(super) fn dropped(group: GroupId) -> StepId {
-        StepId { number: 0, round: 0, group, writer: SocketId::NONE }
+        StepId { number: 0, round: 0, group, writer: SocketId::NONE, sponsor: Sponsor::Cluster }
     }
 
     /// Where the answer goes.
@@ -41,14 +42,14 @@ impl StepId {
         ReplyTo::Client(Ticket::new(
             self.writer,
             self.number.into(),
-            Purpose::Step { round: self.round, group: self.group },
+            Purpose::Step { round: self.round, group: self.group, sponsor: self.sponsor },
         ))
     }
 
     /// The step that an answer is for, if it is for one.
     pub(crate) fn of(ticket: Ticket) -> Option<StepId> {
-        let Purpose::Step { round, group } = ticket.purpose else { return None };
-        Some(StepId { number: ticket.reply.try_into().ok()?, round, group, writer: ticket.socket })
+        let Purpose::Step { round, group, sponsor } = ticket.purpose else { return None };
+        Some(StepId { number: ticket.reply.try_into().ok()?, round, group, writer: ticket.socket, sponsor })
     }
 }
 
@@ -90,6 +91,7 @@ struct Round {
 pub(crate) struct Link {
     pub(super) shard: Rc<Coordinator>,
     number: u32,
+    pub(crate) sponsor: Sponsor,
     pub(crate) id: Cell<TransactionId>,
     round: RefCell<Round>,
     /// The ranges that the present attempt goes by.
@@ -109,15 +111,16 @@ pub(crate) struct Link {
     pub(crate) has_answered: Cell<bool>,
     /// It may be able to go on.
     pub(crate) is_due: Cell<bool>,
-    /// The end of its sleep.
-    pub(crate) sleeps_until: Cell<Time>,
+    /// The bytes that it has moved, for which it waits until the pace allows them.
+    pub(crate) unpaced_bytes: Cell<u64>,
 }
 
 impl Link {
-    pub(crate) fn new(shard: &Rc<Coordinator>, number: u32, id: TransactionId) -> Rc<Link> {
+    pub(crate) fn new(shard: &Rc<Coordinator>, number: u32, id: TransactionId, sponsor: Sponsor) -> Rc<Link> {
         Rc::new(Link {
             shard: Rc::clone(shard),
             number,
+            sponsor,
             id: Cell::new(id),
             round: RefCell::default(),
             ranges: shard.ranges.clone(),
@@ -129,7 +132,7 @@ impl Link {
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
             is_due: Cell::new(true),
-            sleeps_until: Cell::new(Time::NEVER),
+            unpaced_bytes: Cell::new(0),
         })
     }
 
@@ -189,7 +192,13 @@ impl Link {
     pub(super) fn ticket(&self, group: GroupId) -> StepId {
         let round = &mut *self.round.borrow_mut();
         round.missing += 1;
-        StepId { number: self.number, round: round.number, group, writer: self.writer.get() }
+        StepId {
+            number: self.number,
+            round: round.number,
+            group,
+            writer: self.writer.get(),
+            sponsor: self.sponsor,
+        }
     }
 
     /// Waits until all steps of the round are answered, or one of them so that it `ends` the round. False: `until` came first.
@@ -219,17 +228,16 @@ impl Link {
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
     }
 
-    /// Lets it go on if its sleep is over. Without this call a sleep ends at the next [tick](Link::tick).
-    pub(crate) fn wake_if_due(&self) {
-        if self.now() >= self.sleeps_until.get() {
-            self.sleeps_until.set(Time::NEVER);
-            self.is_due.set(true);
-        }
+    /// Waits until its shard's pace allows for `bytes` that it has moved.
+    pub(super) async fn keep_pace(&self, bytes: usize) {
+        self.unpaced_bytes.set(bytes as u64);
+        std::future::poll_fn(|_| if self.unpaced_bytes.get() == 0 { Poll::Ready(()) } else { Poll::Pending })
+            .await;
     }
 
+    /// Sleeps until the first [tick](Link::tick) after a time.
     pub(super) async fn sleep(&self, time: Duration) {
         let until = self.now() + time;
-        self.sleeps_until.set(until);
         std::future::poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 

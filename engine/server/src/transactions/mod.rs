@@ -71,9 +71,6 @@ pub(crate) struct Coordinator {
     pub(crate) ranges: RefCell<Ranges>,
     /// The version of the table, while this shard leads the group that gives slots away. A step of another version ends.
     pub(crate) moves_for: Cell<Option<u64>>,
-    /// The bytes a second that it moves while its leaders take other requests, and the count of all that they have taken.
-    pub(crate) move_rate: u64,
-    pub(crate) requests_led: Cell<u64>,
     /// A longer body travels in pieces.
     piece_bytes: usize,
     texts: Texts,
@@ -102,8 +99,6 @@ impl Coordinator {
         Coordinator {
             ranges: RefCell::new(ranges),
             moves_for: Cell::new(None),
-            move_rate: u64::MAX,
-            requests_led: Cell::new(0),
             piece_bytes,
             texts,
             receivers: None,

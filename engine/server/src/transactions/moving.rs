@@ -8,7 +8,7 @@ use std::time::Duration;
 use net::ranges::{RangeVersion, without};
 use node::members::{Command, MoveOrder, Table, TableChange};
 use node::request::Kind;
-use raft::{GroupId, Time};
+use raft::GroupId;
 use redis::cross_group::answers::YES;
 use redis::cross_group::{Change, Claim, Needs, StepAction, TransactionId, encode_groups};
 use redis::pack;
@@ -24,8 +24,6 @@ use crate::kv::moving::steps::{
 const STEP_PIECES: u64 = 32;
 /// The records of a round. The clients of the taking group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
-/// The requests of a round: its Export and its Fill.
-const ROUND_REQUESTS: u64 = 2;
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
 /// piece.
 const CATCHING_ROUNDS: u32 = 24;
@@ -185,7 +183,6 @@ impl Mover<'_> {
         let (bytes_max, is_locked) = (self.link.shard.piece_bytes / 2, catching_max == u32::MAX);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
         while catching < catching_max {
-            let (began, led) = (self.link.now(), self.link.shard.requests_led.get());
             self.rounds[0] += 1;
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
@@ -203,21 +200,11 @@ impl Mover<'_> {
             }
             match left {
                 Left::Nothing => break,
-                Left::Unsent if catching == 0 && !is_locked => self.rest(began, led, records.len()).await,
+                Left::Unsent if catching == 0 && !is_locked => self.link.keep_pace(records.len()).await,
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
             }
         }
         Ok(true)
-    }
-
-    /// Keeps the pace after a round of `bytes`, if the shard has led more requests than the round's own since it had led `led`.
-    async fn rest(&self, began: Time, led: u64, bytes: usize) {
-        let (link, shard) = (self.link, &self.link.shard);
-        let until = began + Duration::from_micros(bytes as u64 * 1_000_000 / shard.move_rate.max(1));
-        if shard.requests_led.get() > led + ROUND_REQUESTS && until > link.now() {
-            runtime::mark!("moving.rests");
-            link.sleep(until.saturating_sub(link.now())).await;
-        }
     }
 
     /// Locks both groups as a whole.

@@ -164,8 +164,6 @@ pub(crate) struct Groups {
     is_rolled_back: bool,
     /// The last batch that marks groups without a replica as recovering.
     doubts_in: Option<BatchSeq>,
-    /// The requests that its leaders have taken.
-    pub(super) led: u64,
     /// A request is held because the log or a link had no room.
     lacked_room: bool,
     /// A replica became leader or committed a configuration.
@@ -226,7 +224,6 @@ impl Groups {
             dataset: DatasetSum::default(),
             is_rolled_back: false,
             doubts_in: None,
-            led: 0,
             lacked_room: false,
             has_new_config: false,
             outputs: VecDeque::new(),

@@ -48,6 +48,7 @@ use super::peers::Peers;
 use super::turn::Turn;
 use crate::base::fatal::Fatal;
 use crate::base::io::Input;
+use crate::metrics::latencies_of;
 use crate::request::files::{Asker, FilesRequest};
 use crate::shard::message::{StepId, StepResult};
 use blocks::{Blocks, BlocksLoaded};
@@ -183,6 +184,8 @@ impl<D: Disk> Store<D> {
         let has_transfers = self.transfers.are_active();
         let activity = Activity { has_requests, log_bytes: log.entries_bytes(), has_transfers };
         turn.pacer.observe(turn.now, activity, || self.lag(log).slices_per_turn());
+        turn.pacer
+            .follow_latencies(|| latencies_of(turn.directory.shards.iter().map(|shard| &shard.metrics)));
         if self.checkpoints.is_review_due(&turn.settings, log) {
             self.review(turn, log, groups);
         }

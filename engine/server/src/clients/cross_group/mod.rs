@@ -29,7 +29,7 @@ use crate::clients::shared::Shared;
 use crate::transactions::{Company, Coordinator, Item, Link, Output, StepId, Transaction};
 use node::options::budget;
 use node::request::files::ClientId;
-use node::request::{Kind, Outcome, ReplyTo, RequestHead, Ticket};
+use node::request::{Kind, Outcome, ReplyTo, RequestHead, Sponsor, Ticket};
 use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
 use order::{Next, Order, reply_to};
@@ -57,7 +57,12 @@ enum Work {
 struct Running {
     link: Rc<Link>,
     work: Option<Work>,
-    is_recovery: bool,
+}
+
+impl Running {
+    fn is_for_clients(&self) -> bool {
+        self.link.sponsor == Sponsor::Clients
+    }
 }
 
 /// The last transaction of many connections.
@@ -73,7 +78,7 @@ impl Gathering {
     /// Whether the next one may begin: this one has ended, or its clients have asked again. Begun at its replies, each transaction
     /// would carry only half of the busy clients.
     fn is_over(&mut self, now: Time, running: &BTreeMap<u32, Running>, order: &Order) -> bool {
-        let open = running.values().filter(|other| !other.is_recovery && !other.link.has_answered.get());
+        let open = running.values().filter(|other| other.is_for_clients() && !other.link.has_answered.get());
         let factor = 1 << open.skip(1).take(GATHERING_FACTOR_MAX.ilog2() as usize).count();
         let Some(last) = running.get(&self.number).filter(|_| now < self.began + GATHERING_MAX * factor)
         else {
@@ -121,7 +126,6 @@ impl CrossGroup {
             settings.shard,
             settings.boot,
         ));
-        coordinator.move_rate = settings.options.transfer_mib_per_second.bytes();
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
@@ -146,19 +150,19 @@ impl CrossGroup {
 
     /// Whether a transaction of its clients still holds locks.
     pub(crate) fn is_coordinating(&self) -> bool {
-        self.running.values().any(|running| !running.is_recovery)
+        self.running.values().any(Running::is_for_clients)
     }
 
-    fn start(&mut self, id: TransactionId, is_recovery: bool, make: impl FnOnce(Rc<Link>) -> Transaction) {
+    fn start(&mut self, id: TransactionId, sponsor: Sponsor, make: impl FnOnce(Rc<Link>) -> Transaction) {
         self.last_number = self.last_number.checked_add(1).unwrap_or(1);
-        let link = Link::new(&self.coordinator, self.last_number, id);
+        let link = Link::new(&self.coordinator, self.last_number, id, sponsor);
         let work = Some(Work::Waiting(make(Rc::clone(&link))));
-        self.running.insert(self.last_number, Running { link, work, is_recovery });
+        self.running.insert(self.last_number, Running { link, work });
     }
 
     fn carry(&mut self, items: Vec<Item>) {
         let timeout = LOCK_TIMEOUT + LOCK_TIMEOUT_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
-        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, false, |link| {
+        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, Sponsor::Clients, |link| {
             Transaction::of(link, items, timeout)
         });
     }
@@ -173,14 +177,20 @@ impl CrossGroup {
     ) {
         if groups.is_empty() {
             self.coordinator.tell(group, id, StepAction::Abort);
-        } else if !self.running.values().any(|running| running.is_recovery && running.link.id.get() == id) {
-            self.start(id, true, |link| Transaction::recovery(link, groups.to_vec(), is_committed));
+        } else if !self
+            .running
+            .values()
+            .any(|running| !running.is_for_clients() && running.link.id.get() == id)
+        {
+            self.start(id, Sponsor::Cluster, |link| {
+                Transaction::recovery(link, groups.to_vec(), is_committed)
+            });
         }
     }
 
     /// Takes the moment of a backup.
     pub(crate) fn take_moment(&mut self, client: ClientId, to: ReplyTo) {
-        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, false, |link| {
+        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, Sponsor::Clients, |link| {
             Transaction::moment(link, client, to)
         });
     }
@@ -200,9 +210,20 @@ impl CrossGroup {
         self.coordinator.moves_for.set(is_mover.then_some(table.version));
         if is_mover && !self.running.contains_key(&self.mover) {
             let id = TransactionId { age_ms: host.unix_ms().unwrap_or(self.wall_ms), nonce: 0 };
-            self.start(id, true, |link| Transaction::slot_move(link, Arc::clone(table)));
+            self.start(id, Sponsor::Cluster, |link| Transaction::slot_move(link, Arc::clone(table)));
             self.mover = self.last_number;
         }
+    }
+
+    /// Lets a slot move go on that waits for its pace, and returns whether it has.
+    fn pace_mover(&self, host: &mut Host<'_>) -> bool {
+        let Some(Running { link, .. }) = self.running.get(&self.mover) else { return false };
+        let goes_on = link.unpaced_bytes.get() > 0 && host.pace_slots(link.unpaced_bytes.get());
+        if goes_on {
+            link.unpaced_bytes.set(0);
+            link.is_due.set(true);
+        }
+        goes_on
     }
 
     /// Ends the scripts that run, and counts them.
@@ -291,10 +312,7 @@ impl Clients {
         self.cross_group.coordinator.now.set(self.connections.now);
         self.cross_group.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
         self.cross_group.has_more = false;
-        if let Some(mover) = self.cross_group.running.get(&self.cross_group.mover) {
-            self.cross_group.coordinator.requests_led.set(host.requests_led());
-            mover.link.wake_if_due();
-        }
+        self.cross_group.pace_mover(host);
         self.cross_group.wall_ms = host.unix_ms().unwrap_or(self.cross_group.wall_ms);
         self.run_transactions(host, 0);
         if !self.cross_group.order.ready.is_empty() {
@@ -303,10 +321,7 @@ impl Clients {
             self.run_transactions(host, first);
         }
         self.cross_group.has_more |= !self.cross_group.requests.is_empty();
-        self.cross_group
-            .running
-            .get(&self.cross_group.mover)
-            .inspect(|mover| host.wake_by(mover.link.sleeps_until.get()));
+        self.cross_group.has_more |= self.cross_group.pace_mover(host);
     }
 
     fn advance_backlogs(&mut self) {
@@ -370,7 +385,7 @@ impl Clients {
     fn run_transactions(&mut self, host: &mut Host<'_>, first: u32) {
         let (CrossGroup { running, has_more, coordinator, .. }, metrics) =
             (&mut self.cross_group, self.connections.metrics());
-        running.retain(|number, Running { link, work, is_recovery }| {
+        running.retain(|number, Running { link, work }| {
             let is_due =
                 |work: &mut Work| *number >= first && (matches!(work, Work::Paused(_)) || link.is_due.take());
             let mut task = match work.take_if(is_due) {
@@ -383,10 +398,9 @@ impl Clients {
                 Some(rest) => rest.map(Work::Waiting),
             };
             *has_more |= matches!(work, Some(Work::Paused(_))) || link.is_due.get();
-            let ended = if *is_recovery {
-                &metrics.transactions_recovered_total
-            } else {
-                &metrics.transactions_total
+            let ended = match link.sponsor {
+                Sponsor::Clients => &metrics.transactions_total,
+                Sponsor::Cluster => &metrics.transactions_recovered_total,
             };
             ended.add(u64::from(work.is_none() && link.has_answered.get()));
             work.is_some()

@@ -11,7 +11,7 @@ use runtime::SocketId;
 use super::fixture::{FakeCluster, carry_out};
 use crate::transactions::{Company, Coordinator, Item, Link, Output, Transaction};
 use node::app::{App, Arrival, Locks, Passage};
-use node::request::{Kind, Outcome, Purpose, Ticket};
+use node::request::{Kind, Outcome, Purpose, Sponsor, Ticket};
 
 impl FakeCluster {
     /// A cluster in which a transaction carries every request that it can.
@@ -66,7 +66,7 @@ impl FakeCluster {
     fn coordinate(&mut self, items: Vec<Item>, gather: &mut Gather) {
         let shard = self.coordinator.clone().unwrap();
         shard.tuning.set(self.groups[0].tuning);
-        let link = Link::new(&shard, 1, TransactionId::default());
+        let link = Link::new(&shard, 1, TransactionId::default(), Sponsor::Clients);
         let mut transaction = Some(Transaction::of(Rc::clone(&link), items, Duration::from_secs(1)));
         let may_retry = self.loses_next_release;
         while let Some(running) = transaction {

@@ -134,7 +134,6 @@ impl<D: Disk> Intake<'_, D> {
             false => self.lead(number, &requests[..current]),
             true => self.lead_slowly(number, &requests[..current]),
         };
-        self.groups.led += led as u64;
         // Clients that follow redirections come to the leader, so they attract no group.
         if self.turn.settings.options.redirect != Redirect::Moved {
             self.count_demand(number, &requests[..led]);

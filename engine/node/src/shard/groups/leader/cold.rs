@@ -348,8 +348,11 @@ mod tests {
     #[test]
     fn a_step_that_starves_leaves_the_other_steps_of_its_node_aside() {
         let [starving, other] = [1, 2].map(|number| {
-            let to =
-                Ticket::new(runtime::SocketId::NONE, number, Purpose::Step { round: 0, group: GroupId(1) });
+            let to = Ticket::new(
+                runtime::SocketId::NONE,
+                number,
+                Purpose::Step { round: 0, group: GroupId(1), sponsor: crate::request::Sponsor::Clients },
+            );
             RequestHead::new(GroupId(1), Kind::Read, ReplyTo::Client(to), Time(8000))
         });
         let (mut lanes, mut queue) = (ColdLanes::default(), Vec::new());

@@ -75,7 +75,9 @@ impl Waiters {
         {
             if waiter.id == id {
                 found = waiter.to;
-                self.answered.push(waiter.deadline);
+                if !found.is_for_cluster() {
+                    self.answered.push(waiter.deadline);
+                }
             } else {
                 lost(waiter.to);
             }

@@ -274,7 +274,9 @@ impl ReadQueue {
                     (self.postponed, is_done) = (read.number, false);
                     break 'lines;
                 };
-                self.answered.push(read.head.deadline);
+                if !read.head.reply_to.is_for_cluster() {
+                    self.answered.push(read.head.deadline);
+                }
                 // An answer behind a tentative one is taken back with it, or it could show the older state.
                 if !next_commits
                     && (matches!(read.confirmation, Confirmation::Lease(_)) || !self.tentative.is_empty())
