@@ -38,8 +38,8 @@ pub(super) struct SendPace {
 
 impl SendPace {
     pub(super) fn new(options: &Options) -> SendPace {
-        let least = options.transfer_mib_per_second.bytes().clamp(1, TRANSFER_BYTES_PER_SECOND);
-        let most = options.transfer_bytes_per_second_max().clamp(least, TRANSFER_BYTES_PER_SECOND);
+        let most = options.transfer_bytes_per_second_max().clamp(1, TRANSFER_BYTES_PER_SECOND);
+        let least = options.transfer_mib_per_second.bytes().clamp(1, most);
         SendPace {
             bounds: least..=most,
             bytes_per_second: least,
@@ -135,6 +135,6 @@ mod tests {
             };
             settle(&mut SendPace::new(&options), Demand::Unmet, |_| 100)
         };
-        assert_eq!([with(2, None), with(2, Some(20)), with(30, Some(20))], [2..=2, 20..=20, 30..=30]);
+        assert_eq!([with(2, None), with(2, Some(20)), with(8, Some(4))], [2..=2, 20..=20, 4..=4]);
     }
 }

@@ -19,6 +19,9 @@ use node::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
 
+/// A slot move takes a round at least this often, and so finds out when it is to end.
+const PACED_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Names a step for its answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StepId {
@@ -228,11 +231,13 @@ impl Link {
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
     }
 
-    /// Waits until its shard's pace allows for `bytes` that it has moved.
+    /// Waits until its shard's pace allows for `bytes` that it has moved. Replicas go first, but only for a while.
     pub(super) async fn keep_pace(&self, bytes: usize) {
+        let until = self.now() + PACED_WAIT_MAX;
         self.unpaced_bytes.set(bytes as u64);
-        std::future::poll_fn(|_| if self.unpaced_bytes.get() == 0 { Poll::Ready(()) } else { Poll::Pending })
-            .await;
+        let is_over = || self.unpaced_bytes.get() == 0 || self.now() >= until;
+        std::future::poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
+        self.unpaced_bytes.set(0);
     }
 
     /// Sleeps until the first [tick](Link::tick) after a time.
