@@ -182,6 +182,13 @@ fn saved_runs_merge_into_one_report() {
     assert!(warnings.contains(&format!("OTHER VALUES in {other}")), "{warnings}");
     assert!(!both["warnings"].to_string().contains("OTHER VALUES"));
 
+    let mut later: Value = serde_json::from_str(&std::fs::read_to_string(&two).unwrap()).unwrap();
+    later["recording"]["started_us"] = json!(later["recording"]["started_us"].as_u64().unwrap() + 60_000_000);
+    later["profile"]["syncs"] = json!("before_reply");
+    std::fs::write(&other, later.to_string()).unwrap();
+    let warnings = merge(&[&one, &other])["warnings"].to_string();
+    assert!(warnings.contains("OTHER SERVER") && !warnings.contains("OUTAGE"), "{warnings}");
+
     fails(&["bench", "--merge", &one, &one], 2, &["the same run"]);
     for (flag, words) in [("--reads=0", "100 % SET"), ("--rate=1000", "only one has a fixed rate")] {
         part(&["-n=1", flag, "--save", &other]);
@@ -260,4 +267,21 @@ fn each_side_says_whether_it_syncs_and_replicates() {
     let sentence =
         format!("ringraft {version} syncs each write before its reply, and waits for a majority of 2 copies");
     assert!(std::fs::read_to_string(file).unwrap().contains(&sentence));
+}
+
+#[test]
+fn a_server_that_ends_is_named_in_the_report() {
+    let (Some(stays), Some(ends)) = (Redis::start(), Redis::start()) else { return };
+    // One Redis ends at the first request of the load, and the other refuses it.
+    stays.ask("ACL SETUSER default -shutdown");
+    let targets = [&stays, &ends].map(|redis| redis.address.to_string());
+    let flags =
+        ["bench", "--json", "--runs=2", "--warmup=0s", "--duration=1200ms", "--command=SHUTDOWN NOSAVE"];
+    let output = ringraft(&[&flags[..], &["--target", &targets[1], "--versus", &targets[0]]].concat());
+    let warnings = serde_json::from_slice::<Value>(&output.stdout).unwrap()["warnings"].to_string();
+    assert_eq!(output.status.code(), Some(3));
+    for words in [format!("UNREACHABLE: {}", targets[1]), "INCOMPLETE: run ".to_owned(), "OUTAGE".to_owned()]
+    {
+        assert!(warnings.contains(&words), "{warnings}");
+    }
 }

@@ -9,9 +9,14 @@ use crate::cluster::cores::Sample;
 use crate::process::progress::Bar;
 use crate::process::signals;
 use load::{LoadError, Options, Progress, Requests, Workload};
+use std::net::TcpStream;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tool::terminal::exit::{Exit, ExitContext, Failure};
+
+/// How long each target has to take a connection after a run.
+const CONNECT_TIME: Duration = Duration::from_secs(1);
 
 /// The load client's way to measure one side, given an observer of its progress.
 type Method<'a, T> =
@@ -48,6 +53,11 @@ impl Planned {
             Measured::new(self.side.title(&self.profile), self.profile.clone(), outcome.map_err(failure)?);
         measured.groups = before.and_then(|before| Some([before, side::groups(targets, true)?]));
         measured.cores = sample.since();
+        for target in targets {
+            if let Err(error) = TcpStream::connect_timeout(target, CONNECT_TIME) {
+                measured.warn(format!("UNREACHABLE: {target} took no connection after the run: {error}"));
+            }
+        }
         Ok(measured)
     }
 }
@@ -104,13 +114,22 @@ impl<'a> Comparison<'a> {
         sides: &mut Vec<Measured<T>>,
     ) -> Result<(), Failure> {
         let interrupted = signals::interrupted().exit(Exit::Failed)?;
-        for run in 0..self.more.runs.unwrap_or(1) {
+        let runs = self.more.runs.unwrap_or(1);
+        for run in 0..runs {
             for (number, planned) in self.planned.iter_mut().enumerate() {
-                if run == 0 {
-                    sides.push(planned.measure(method, &interrupted)?);
-                } else {
+                if run > 0 {
                     planned.workload = self.more.adapt(self.args.workload(&planned.side.targets)?, run);
-                    sides[number].add(planned.measure(method, &interrupted)?);
+                }
+                let measured = planned.measure(method, &interrupted).inspect_err(|failure| {
+                    let (server, run, why) = (planned.side.title(&planned.profile), run + 1, &failure.error);
+                    let text = format!(
+                        "INCOMPLETE: run {run} of {runs} failed at {server}, and none followed: {why}"
+                    );
+                    sides.first_mut().into_iter().for_each(|first| first.warn(text.clone()));
+                })?;
+                match sides.get_mut(number) {
+                    Some(side) => side.add(measured),
+                    None => sides.push(measured),
                 }
                 if interrupted.load(Ordering::Relaxed) {
                     return Ok(());

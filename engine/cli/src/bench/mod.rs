@@ -40,7 +40,8 @@ const PIPELINE_OPEN: usize = 64;
 #[command(
     after_help = "Without --rate the loop is closed: the next request goes out when an answer came in.\n\
     With --rate requests are due at fixed times and latency counts from there, so that a stall is seen as\n\
-    what it costs every client. Exit code 1: something read was wrong (--verify), 3: nobody answered."
+    what it costs every client. Exit code 1: something read was wrong (--verify), or --load was refused;\n\
+    3: nobody answered; 4: --verify could not read the keys back."
 )]
 pub struct BenchArgs {
     /// Servers; connections are spread over them, and move on when one goes away

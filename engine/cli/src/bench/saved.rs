@@ -84,13 +84,18 @@ pub(super) fn merge(args: &BenchArgs, paths: &[PathBuf]) -> Result<(), Failure> 
     let first = &parts[0];
     let mut side = Measured::new(first.server.clone(), first.profile.clone(), findings);
     if together < OVERLAP_MIN * whole {
+        // A time in which no part has run is no outage.
+        let merged = side.findings.outage();
+        side.warnings.retain(|warning| Some(warning) != merged.as_ref());
+        for (recording, path) in recordings.iter().zip(paths) {
+            side.warnings
+                .extend(recording.findings().outage().map(|text| format!("{text} in {}", path.display())));
+        }
         side.warnings.push(format!(
             "APART: the parts ran together for only {:.0} % of {whole:.1} s, or their machines' clocks differ", (100.0 * together / whole).floor()
         ));
     }
-    for (part, path) in
-        parts.iter().zip(paths).filter(|(part, _)| part.profile.version != first.profile.version)
-    {
+    for (part, path) in parts.iter().zip(paths).filter(|(part, _)| part.profile != first.profile) {
         side.warnings.push(format!("OTHER SERVER in {}: {}", path.display(), part.profile.sentence()));
     }
     for (part, path) in parts.iter().zip(paths) {

@@ -72,6 +72,9 @@ pub(super) struct Measured<T = Findings> {
     pub(super) profile: Profile,
     /// The warnings of all runs.
     pub(super) warnings: Vec<String>,
+    /// Those of them that do not follow from the findings.
+    #[serde(skip)]
+    remarks: Vec<String>,
     /// The groups of a ringraft cluster before and after the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) groups: Option<[usize; 2]>,
@@ -102,11 +105,20 @@ impl<T: Outcome> Measured<T> {
             server,
             profile,
             warnings,
+            remarks: Vec::new(),
             groups: None,
             cores: Vec::new(),
             findings,
             spread: None,
             runs: Vec::new(),
+        }
+    }
+
+    /// Adds a warning, unless it has that one.
+    pub(super) fn warn(&mut self, text: String) {
+        if !self.remarks.contains(&text) {
+            self.remarks.push(text.clone());
+            self.warnings.push(text);
         }
     }
 
@@ -127,7 +139,8 @@ impl<T: Outcome> Measured<T> {
         let of_run = |(number, run): (u32, &T)| {
             run.warnings().into_iter().map(move |text| format!("run {number}: {text}"))
         };
-        self.warnings = (1..).zip(&self.runs).flat_map(of_run).collect();
+        self.warnings = (1..).zip(&self.runs).flat_map(of_run).chain(self.remarks.clone()).collect();
+        next.remarks.into_iter().for_each(|text| self.warn(text));
     }
 
     /// The failure of the first run that has one.

@@ -20,7 +20,7 @@ const MOVES_MAX: u8 = 5;
 const TRANSIENT: [&str; 8] =
     ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "MASTERDOWN", "MOVED", "TIMEOUT", "NOSPACE"];
 /// Words of errors after which it is certain that a write did not and will not take effect.
-const NOT_APPLIED: [&str; 16] = [
+const NOT_APPLIED: [&str; 17] = [
     "CLUSTERDOWN",
     "TRYAGAIN",
     "LOADING",
@@ -37,6 +37,7 @@ const NOT_APPLIED: [&str; 16] = [
     "NOSCRIPT",
     "NOGROUP",
     "LEVEL",
+    "READONLY",
 ];
 /// Errors that a command gets every time: going on would only measure them.
 const REJECTIONS: [&str; 4] =

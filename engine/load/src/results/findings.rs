@@ -87,13 +87,13 @@ impl Findings {
         self.report.warnings().into_iter().chain(self.outage()).collect()
     }
 
-    /// The warning about the longest time without a success, if that is a second or more.
-    pub(super) fn outage(&self) -> Option<String> {
+    /// The warning about the longest time without a success, if that is a second or more. A server that refuses every request has none.
+    pub fn outage(&self) -> Option<String> {
         let (from_us, length_us) = longest_outage(&self.timeline);
         let [from, length] = [from_us, length_us].map(|us| Duration::from_micros(us).as_secs_f64());
         let were_due =
             self.report.open_loop.is_none_or(|open| open.per_second * length >= OUTAGE_REQUESTS_MIN);
-        (length_us >= OUTAGE_MIN_US && were_due && self.report.requests > 0)
+        (length_us >= OUTAGE_MIN_US && were_due && (self.report.requests > 0 || self.first_error.is_none()))
             .then(|| format!("OUTAGE: no request succeeded for {length:.1} s, from second {from:.1} on"))
     }
 
