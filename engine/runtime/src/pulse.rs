@@ -73,6 +73,15 @@ pub fn look() {
     }
 }
 
+/// Pauses the running task until its next resumption. False: there is no task, or it is being dropped, so nothing can be awaited.
+pub fn suspend() -> bool {
+    let can_wait = || running().is_some() && ORDER.get() != Order::Finish;
+    if can_wait() {
+        fiber::pause();
+    }
+    can_wait()
+}
+
 fn running() -> Option<Pulse> {
     let pulse = RUNNING.take();
     RUNNING.set(pulse.clone());

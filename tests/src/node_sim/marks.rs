@@ -125,6 +125,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("task.decided", Elsewhere("tests/it/long_work.rs: a long script")),
     ("task.flush_ended", Reached::ByTypedSeeds),
     ("task.replaced", Elsewhere("a snapshot must arrive during long work: few seeds have that")),
+    ("borrowing.waits", Reached::BySpanningSeeds),
+    ("borrowing.patched", Reached::BySpanningSeeds),
     ("locks.parked", Reached::BySpanningSeeds),
     ("locks.wounded", Reached::BySpanningSeeds),
     ("locks.rebuilt", Reached::BySpanningSeeds),

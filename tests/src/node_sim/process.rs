@@ -85,6 +85,11 @@ impl World {
         let dir = self.home.dir(machine, here.lives);
         let builder =
             builder(&self.profile, machine, here.node, dir).shards(here.shards()).supports(here.release);
+        let builder = self
+            .profile
+            .transfer_pace
+            .into_iter()
+            .fold(builder, |all, pace| all.transfer_bytes_per_second(pace));
         let builder = self.list(builder, machine, &known);
         let here = &self.machines[machine];
         let now = here.clock.read(self.now_us);
@@ -107,6 +112,9 @@ impl World {
         match started {
             Ok(mut node) => {
                 node.set_entry_bytes_max(self.profile.entry_bytes_max);
+                if !self.profile.fetches_ahead {
+                    node.fetch_nothing_ahead();
+                }
                 // Simulated groups are small, and are to have runs of several files too.
                 node.set_file_bytes(self.profile.snapshot_after_bytes / 16);
                 node.set_work_unit(std::time::Duration::from_micros(self.profile.work_unit_us));

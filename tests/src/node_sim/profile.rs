@@ -140,6 +140,10 @@ pub struct Profile {
     pub work_unit_us: u64,
     /// A longer request of a client travels in pieces.
     pub entry_bytes_max: usize,
+    /// Transactions guess to find their keys ahead. Otherwise they wait at each miss.
+    pub fetches_ahead: bool,
+    /// The bytes a second at which slots and replicas move beside clients, if that pace is fixed.
+    pub transfer_pace: Option<u64>,
     /// All machines but the third bundle every request, and apply bundles in rounds. The third applies them in series.
     pub has_bundles: bool,
     /// The network.
@@ -346,6 +350,7 @@ impl Profile {
         profile.spanning_clients = pick(random, &[3, 6]);
         profile.groups = pick(random, &[2, 2, 3, 4, 8]);
         profile.entry_bytes_max = pick(random, &[400, usize::MAX, usize::MAX]);
+        profile.fetches_ahead = random.clone().u8(..3) > 0;
         profile.life_us = pick(random, &[5_000_000, 8_000_000]);
         profile.pace_us = pick(random, &[20_000, 60_000]);
         profile.work_unit_us = profile.work_unit_us.min(20);
@@ -368,6 +373,7 @@ impl Profile {
         (profile.balances, profile.faults.reshape) = (random.u8(..3) == 0, pick(random, &[0, 3, 10]));
         // A move sends a piece at a time, and must end within the life.
         profile.entry_bytes_max = profile.entry_bytes_max.max(2_000);
+        profile.transfer_pace = pick(&mut random.clone(), &[None, Some(256 << 10)]);
         profile
     }
 
@@ -452,6 +458,8 @@ impl Profile {
             is_embedded: false,
             program: None,
             entry_bytes_max: usize::MAX,
+            fetches_ahead: true,
+            transfer_pace: None,
             has_bundles: false,
             types: Vec::new(),
             spanning_clients: 0,

@@ -40,6 +40,8 @@ pub struct ShardSettings {
     pub(crate) units_per_look: u64,
     /// The longest request that a front sends as one entry if it has another way. A simulator has less.
     pub entry_bytes_max: usize,
+    /// A transaction finds its keys ahead where it can. In some simulated lives it always waits for the next one.
+    pub fetches_ahead: bool,
     /// The memory budget of the process, for all shards together.
     pub memory_bytes: u64,
     /// A checkpoint is due after this many bytes of log.

@@ -210,6 +210,15 @@ impl<D: Disk> Node<D> {
         }
     }
 
+    /// Has transactions wait for each key that they miss. It is called before the first visit.
+    pub fn fetch_nothing_ahead(&mut self) {
+        for slot in &mut self.shards {
+            if let Stage::Opening(settings, _) = &mut slot.stage {
+                settings.fetches_ahead = false;
+            }
+        }
+    }
+
     /// Has compactions end their files at this size. It is called before the first visit.
     pub fn set_file_bytes(&mut self, bytes: u64) {
         for slot in &mut self.shards {

@@ -170,6 +170,41 @@ pub trait Parts {
 /// The keys at one position, sorted: nearly always one.
 pub type KeysAt<'k> = SmallVec<[&'k [u8]; 1]>;
 
+/// The keys that a walk is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sieve<'p> {
+    /// What they match.
+    pub pattern: &'p [u8],
+    /// The walk ends when it has passed about this many keys of any name. `None`: it passes all.
+    pub count: Option<u32>,
+}
+
+impl<'p> Sieve<'p> {
+    /// Its bytes, which are never empty.
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        crate::base::pack::put_number(&mut out, self.count.unwrap_or(0).into());
+        out.extend_from_slice(self.pattern);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &'p [u8]) -> Option<Sieve<'p>> {
+        let mut pack = Pack(bytes);
+        Some(Sieve { count: Some(pack.number()?).filter(|count| *count > 0), pattern: pack.0 })
+    }
+}
+
+/// A position of a walk through a [`Sieve`].
+#[derive(Debug)]
+pub struct Sifted<'k> {
+    /// Where it is.
+    pub position: Position,
+    /// Its keys. All that match are among them.
+    pub keys: KeysAt<'k>,
+    /// The positions that were left out just before it.
+    pub passed: u32,
+}
+
 /// When a value that is written expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Expires {
@@ -444,6 +479,16 @@ pub trait Keyspace: Parts {
 
     /// The keys of a database from a position on, in its order. A position may have none.
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_>;
+
+    /// The same without most of the keys that do not pass a sieve. `None`: that is no cheaper than a walk.
+    fn sift(
+        &self,
+        _db: u8,
+        _from: Position,
+        _sieve: Sieve<'_>,
+    ) -> Option<Box<dyn Iterator<Item = Sifted<'_>> + '_>> {
+        None
+    }
 
     /// A number that differs from call to call, for answers. What it leads to must not be written.
     fn random(&self) -> u64;

@@ -53,9 +53,18 @@ impl Claim {
         !self.is_whole && self.numbers.is_empty()
     }
 
-    /// Adds another claim, and sorts the numbers.
+    /// Adds another claim to a sorted one.
     pub fn add(&mut self, other: &Claim) {
         self.is_whole |= other.is_whole;
+        // A script that waits for its keys adds one at a time.
+        if let [number] = other.numbers[..] {
+            return self
+                .numbers
+                .binary_search(&number)
+                .err()
+                .into_iter()
+                .for_each(|at| self.numbers.insert(at, number));
+        }
         self.numbers.extend_from_slice(&other.numbers);
         self.numbers.sort();
         self.numbers.dedup();

@@ -16,7 +16,7 @@ use crate::base::errors::Stop;
 use crate::base::events::{Class, Events};
 use crate::base::hash::Position;
 use crate::base::limits::{DATABASES, Limits};
-use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Sieve, Sifted, Type, Usage, Value, Watched};
 use crate::data::patched::Patched;
 use crate::data::scripts::StoredScripts;
 use crate::entry::command::Command;
@@ -286,6 +286,26 @@ impl<'k> Rehearsal<'k> {
         (number <= last).then(|| removed.remove(&(id, first)))?.map(|last| (first, last))
     }
 
+    /// A walk of the base from a position on, with the changes of its database.
+    fn merge<'s>(
+        &'s self,
+        db: u8,
+        from: Position,
+        base: impl Iterator<Item = Sifted<'s>>,
+    ) -> impl Iterator<Item = Sifted<'s>> {
+        let changed = self.databases[usize::from(db)].order().range(from..).map(|(position, _)| *position);
+        let (mut base, mut changed) = (base.peekable(), changed.peekable());
+        std::iter::from_fn(move || {
+            let next = [base.peek().map(|next| next.position), changed.peek().copied()];
+            let position = next.into_iter().flatten().min()?;
+            pulse::work(1);
+            changed.next_if(|next| *next == position);
+            let of_base = base.next_if(|next| next.position == position);
+            let (keys, passed) = of_base.map(|found| (found.keys, found.passed)).unwrap_or_default();
+            Some(Sifted { position, keys: self.at(db, position, keys), passed })
+        })
+    }
+
     /// The keys at a position of a database of which some may have changed.
     fn at<'s>(&'s self, db: u8, position: Position, base: KeysAt<'s>) -> KeysAt<'s> {
         let database = &self.databases[usize::from(db)];
@@ -532,18 +552,19 @@ impl Keyspace for Rehearsal<'_> {
     }
 
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
-        let database = &self.databases[usize::from(db)];
-        let base = database.base.map(|base| self.base.walk(base, from)).into_iter().flatten();
-        let mut base = base.peekable();
-        let mut changed = database.order().range(from..).map(|(position, _)| *position).peekable();
-        Box::new(std::iter::from_fn(move || {
-            let next = [base.peek().map(|(position, _)| *position), changed.peek().copied()];
-            let position = next.into_iter().flatten().min()?;
-            pulse::work(1);
-            changed.next_if(|next| *next == position);
-            let of_base = base.next_if(|(next, _)| *next == position);
-            Some((position, self.at(db, position, of_base.map(|(_, keys)| keys).unwrap_or_default())))
-        }))
+        let base = self.databases[usize::from(db)].base.map(|base| self.base.walk(base, from));
+        let base = base.into_iter().flatten().map(|(position, keys)| Sifted { position, keys, passed: 0 });
+        Box::new(self.merge(db, from, base).map(|found| (found.position, found.keys)))
+    }
+
+    fn sift(
+        &self,
+        db: u8,
+        from: Position,
+        sieve: Sieve<'_>,
+    ) -> Option<Box<dyn Iterator<Item = Sifted<'_>> + '_>> {
+        let base = self.base.sift(self.databases[usize::from(db)].base?, from, sieve)?;
+        Some(Box::new(self.merge(db, from, base)))
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> Usage {

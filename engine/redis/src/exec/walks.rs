@@ -6,7 +6,7 @@ use crate::base::answer::count;
 use crate::base::glob;
 use crate::base::hash::Position;
 use crate::base::limits::Limits;
-use crate::data::keyspace::{Keyspace, Value};
+use crate::data::keyspace::{Keyspace, Sieve, Sifted, Value};
 
 /// What TYPE answers.
 pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
@@ -17,6 +17,20 @@ pub(crate) fn type_name(value: Option<Value<'_>>) -> &'static str {
 pub(crate) const SCAN_COUNT_MAX: u32 = 16_384;
 /// How many positions without a key it passes. Each stands for an expired key, or for several deleted ones.
 const SCAN_VACANT_MAX: usize = 1024;
+
+/// The keys from a position on. Those that do not pass a sieve may be left out.
+fn walk_for<'k>(
+    keys: &'k (impl Keyspace + ?Sized),
+    db: u8,
+    from: Position,
+    sieve: Option<Sieve<'_>>,
+) -> impl Iterator<Item = Sifted<'k>> {
+    let mut walk = sieve.and_then(|sieve| keys.sift(db, from, sieve)).ok_or_else(|| keys.walk(db, from));
+    std::iter::from_fn(move || match &mut walk {
+        Ok(sifted) => sifted.next(),
+        Err(all) => all.next().map(|(position, keys)| Sifted { position, keys, passed: 0 }),
+    })
+}
 
 /// Some keys from a cursor on; after the last one the next cursor is `then`.
 pub(crate) fn scan(
@@ -46,15 +60,20 @@ pub(crate) fn scan_range(
     let (mut next, mut vacant) = (None, 0);
     let mut found = Array::new(keys.limits());
     let vacant_max = if found.limits == Limits::RELEASED { usize::MAX } else { SCAN_VACANT_MAX };
-    for (position, keys) in keys
-        .walk(db, Position::from_cursor(cursors.start))
-        .take_while(|(position, _)| position.cursor() < cursors.end)
+    let sieve = pattern.map(|pattern| Sieve { pattern, count: Some(count.clamp(1, SCAN_COUNT_MAX)) });
+    for Sifted { position, keys, passed } in walk_for(keys, db, Position::from_cursor(cursors.start), sieve)
+        .take_while(|found| found.position.cursor() < cursors.end)
     {
+        // What was passed before the first position is the work of an earlier call.
+        if position.cursor() > cursors.start {
+            left = left.saturating_sub(passed as usize);
+        }
         if left == 0 || vacant == vacant_max {
             next = Some(position.cursor());
             break;
         }
-        (left, vacant) = (left.saturating_sub(keys.len().max(1)), vacant + usize::from(keys.is_empty()));
+        (left, vacant) =
+            (left.saturating_sub(keys.len().max(1)), vacant + usize::from(keys.is_empty() && passed == 0));
         for key in keys {
             if pattern.is_none_or(|pattern| glob::matches(pattern, key)) && is_of_kind(key) {
                 found.push(key);
@@ -73,7 +92,9 @@ pub(crate) fn scan_range(
 pub(crate) fn keys(keys: &(impl Keyspace + ?Sized), db: u8, pattern: &[u8], out: &mut Vec<u8>) {
     let all = pattern == b"*";
     let mut found = Array::new(keys.limits());
-    for (_, keys) in keys.walk(db, Position::slot_start(0)) {
+    for Sifted { keys, .. } in
+        walk_for(keys, db, Position::slot_start(0), Some(Sieve { pattern, count: None }))
+    {
         keys.into_iter().filter(|key| all || glob::matches(pattern, key)).for_each(|key| found.push(key));
         if found.is_too_long() {
             break;

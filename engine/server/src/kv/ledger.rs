@@ -223,7 +223,7 @@ impl Kv {
         let (body, mut is_known) = (self.body_of(&record), true);
         self.databases.ledger.keeps_parts = record.pieces.keys().any(|value| *value != BODY);
         self.prefetch_named(|name| {
-            changes_of(&body).1.filter_map(key_of).for_each(|(db, key)| name(db, key))
+            changes_of(&body).1.filter_map(Change::key).for_each(|(db, key)| name(db, key))
         });
         let (ahead_ms, changes) = changes_of(&body);
         for change in changes {
@@ -256,7 +256,7 @@ impl Kv {
                         self.changed(db, key); // the transaction has created it too, which breaks a watch
                     }
                 }
-                Change::Put { .. } => {
+                Change::Put { .. } | Change::Patch { .. } => {
                     let told = self.notices.len();
                     change.make(self, ahead_ms, &record.pieces);
                     // The changes have that event in its place.
@@ -306,15 +306,8 @@ impl Kv {
                 Change::Put { db, key, .. } if !runtime::mutant!("commit.reads_what_it_replaces") => {
                     self.look_at_replaced(db, key, level);
                 }
-                _ => _ = key_of(change).map(|(db, key)| self.look_at_key(db, key)),
+                _ => _ = change.key().map(|(db, key)| self.look_at_key(db, key)),
             }
         }
-    }
-}
-
-fn key_of(change: Change<'_>) -> Option<(u8, &[u8])> {
-    match change {
-        Change::Put { db, key, .. } | Change::Remove { db, key } => Some((db, key)),
-        _ => None,
     }
 }

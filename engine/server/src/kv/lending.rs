@@ -48,6 +48,13 @@ impl Lender for Kv {
         self.group.function_counts.digest(&self.databases.libraries)
     }
 
+    fn locked_bytes(&self, db: u8, key: &[u8]) -> Option<&[u8]> {
+        let stored = self.stored(self.databases.position(db, key), key)?;
+        let is_hidden =
+            !self.databases.is_alive(stored.expires) && runtime::mutant!("borrowing.patch_skips_expired");
+        (!is_hidden).then_some(stored.bytes)
+    }
+
     fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>) {
         if Step::decode(query).is_none() {
             let mut query = SmallVec::<[u8; 128]>::from_slice(query);

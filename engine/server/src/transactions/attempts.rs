@@ -1,16 +1,15 @@
 //! From the requests of a transaction to their replies. An attempt that fails has had no effect, and its clients do not see it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::resp::reply;
-use redis::cross_group::{Borrowed, Claim, Need, Needs, Pass, Settled, copy_loan, script_time_ms};
-use redis::notice::Tuning;
-use redis::{Command, Limits};
+use redis::Command;
+use redis::cross_group::{Arena, Borrowed, Claim, Clocks, Need, Needs, Settled, copy_loan};
 
 use super::commit::{self, Verdict};
 use super::link::{Link, MALFORMED, Trouble};
 use super::ranking::Predecessors;
+use super::running::{Fetcher, HeldDecider, Run};
 use super::{Company, Item, Output};
 use crate::kv::removals::only_removes;
 use node::request::{Outcome, Ticket};
@@ -22,22 +21,6 @@ const RETRIES_MAX: u32 = 256;
 
 /// The pause after a step has failed.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// From this pass on, the requests before the first miss commit, and the others go to a later transaction.
-const SHARED_PASSES: u32 = 5;
-
-/// A request that needs more passes, or a transaction that borrows more, would hold up the others in it.
-const SHARED_PASSES_MAX: u32 = 12;
-const SHARED_BYTES_MAX: usize = 16 << 20;
-
-/// The passes of one request.
-const PASSES_MAX: u32 = if cfg!(test) { 200 } else { 2000 };
-
-/// All passes together have this many times the time of a script.
-const SCRIPT_TIMES: u32 = 4;
-
-/// What one request may borrow, where the node's memory allows that.
-const BORROWED_BYTES_MAX: u64 = 256 << 20;
 
 /// Makes attempts until each request is answered or given back.
 pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: Duration) {
@@ -112,7 +95,7 @@ fn keep_hindered(link: &Link, items: &mut Vec<Item>, is_run: fn(Ticket, Ticket) 
     has_any
 }
 
-fn give_back(link: &Link, items: Vec<Item>, company: Company) {
+pub(super) fn give_back(link: &Link, items: Vec<Item>, company: Company) {
     for item in items {
         link.shard.put(Output::Back(Item { company: company.min(item.company), ..item }));
     }
@@ -169,27 +152,9 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
 
 /// Runs the requests on borrowed keys, and commits their changes.
 async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
-    let (shard, tuning) = (&link.shard, link.shard.tuning.get());
-    let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
-    let mut borrowed =
-        Borrowed::new(link.ranges.borrow().clone(), tuning.limits, seed, shard.libraries.borrow().clone());
-    borrowed.level = tuning.level;
-    let is_alone = lesser_company(items).is_none();
-    let killed = (0..items.len()).filter(|place| items[*place].is_killed);
-    let mut run = Run {
-        link,
-        borrowed,
-        patience,
-        is_alone,
-        spent: Duration::ZERO,
-        refused: killed.map(|place| (place, redis::KILLED.to_owned())).collect(),
-        calls: None,
-    };
-    for item in items.iter() {
-        run.borrowed.foresee(&item.bytes, &item.watched, &tuning.settings, &shard.texts);
-    }
-    let Settled { mut replies, published, changes, tells_time } = run.settle(items).await?;
-    shard.libraries.replace(run.borrowed.libraries.clone());
+    let (shard, mut run) = (&link.shard, Run::new(link, items));
+    let (Settled { mut replies, published, changes, tells_time }, clocks) =
+        borrow_and_run(link, &mut run, items, patience).await?;
     let predecessors = Predecessors::of(link, &replies).await?;
     let prepared = if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
         link.release().await?;
@@ -197,13 +162,13 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
     } else {
         let removes = |item: &Item| Command::decode(&item.bytes).is_ok_and(|command| only_removes(&command));
         let only_removes = changes.growth == 0 || items.iter().all(removes);
-        let Verdict::Committed(groups) = commit::prepare(link, run.borrowed, changes, only_removes).await?
-        else {
+        let Verdict::Committed(groups) = commit::prepare(link, &clocks, changes, only_removes).await? else {
             fail(link, items, Outcome::Unknown);
             return Ok(());
         };
         groups
     };
+    run.decider.into_iter().for_each(HeldDecider::confirm);
     if let Some(predecessors) = predecessors {
         predecessors.rank(link, &mut replies);
     }
@@ -225,102 +190,28 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
     Ok(())
 }
 
-/// The passes of one attempt.
-struct Run<'l> {
-    link: &'l Link,
-    borrowed: Borrowed,
+/// Finds the result of the requests, and the time at which it holds. The loans end with it.
+async fn borrow_and_run(
+    link: &Link,
+    run: &mut Run<'_>,
+    items: &mut Vec<Item>,
     patience: Duration,
-    /// It has begun with one command.
-    is_alone: bool,
-    /// The time of its passes.
-    spent: Duration,
-    /// The errors of the requests that later passes leave out, by their places.
-    refused: BTreeMap<usize, String>,
-    calls: Option<Output>,
-}
-
-impl Run<'_> {
-    /// Makes passes until one has no miss. The requests that are left out for that are given back.
-    async fn settle(&mut self, items: &mut Vec<Item>) -> Result<Settled, Trouble> {
-        loop {
-            if let Some(words) = self.fetch().await? {
-                self.refused.extend((0..items.len()).map(|place| (place, words.clone())));
-                return Ok(Settled::default());
-            }
-            let places: Vec<usize> =
-                (0..items.len()).filter(|place| !self.refused.contains_key(place)).collect();
-            let is_joined = |place: usize| place > 0 && items[place].to.is_with(items[place - 1].to);
-            let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
-            let pass = self.pass(places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place))))?;
-            let end = match (pass, self.borrowed.passes()) {
-                (Pass::Settled(settled), _) if !self.is_alone && !settled.changes.copied.is_empty() => {
-                    return Err(Trouble::Heavy);
-                }
-                // A script's blind writes are locked only now.
-                (Pass::Settled(settled), _) => return self.fetch().await.map(|_| settled),
-                (Pass::Killed(at), _) => {
-                    items[places[at]].note_kill();
-                    self.refused.insert(places[at], redis::KILLED.to_owned());
-                    continue;
-                }
-                (Pass::Refused(at, words), _) => {
-                    self.refused.insert(places[at], words);
-                    continue;
-                }
-                (Pass::Full(at), _) | (Pass::Missed(at), SHARED_PASSES..) if start_of(at) > 0 => start_of(at),
-                (_, SHARED_PASSES_MAX..) if !self.is_alone => {
-                    let end = (1..items.len()).find(|place| !is_joined(*place)).unwrap_or(items.len());
-                    give_back(self.link, items.split_off(end), Company::Any);
-                    return Err(Trouble::Heavy);
-                }
-                _ => continue,
-            };
-            give_back(self.link, items.split_off(end), Company::Any);
-        }
+) -> Result<(Settled, Clocks), Trouble> {
+    let (shard, tuning) = (&link.shard, link.shard.tuning.get());
+    let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
+    let (arena, fetcher) = (Arena::default(), Fetcher::new(link, patience, lesser_company(items).is_none()));
+    let (ranges, libraries) = (link.ranges.borrow().clone(), shard.libraries.borrow().clone());
+    let mut borrowed = Borrowed::new((&arena, &fetcher), ranges, tuning.limits, seed, libraries);
+    borrowed.level = tuning.level;
+    for item in items.iter() {
+        borrowed.foresee(&item.bytes, &item.watched, &tuning.settings, &shard.texts);
     }
-
-    /// Locks and borrows all that is needed. It returns the refusal of a request that needs too much.
-    async fn fetch(&mut self) -> Result<Option<String>, Trouble> {
-        let Tuning { limits: Limits { reply_bytes, memory_bytes }, settings, .. } =
-            self.link.shard.tuning.get();
-        let script_time = Duration::from_millis(script_time_ms(settings.script_ms));
-        let is_late = self.is_alone && !script_time.is_zero() && self.spent / SCRIPT_TIMES > script_time;
-        let bytes_max = BORROWED_BYTES_MAX.min(memory_bytes).max(reply_bytes as u64);
-        let borrowed = &mut self.borrowed;
-        while !borrowed.needs.get_mut().is_empty() {
-            let bytes_before = borrowed.bytes();
-            for lent in self.link.lock(borrowed.needs.get_mut(), false, self.patience).await? {
-                borrowed.note_grant(lent.group, lent.grant()?);
-                let left = lent.loans(|need, loan| borrowed.take_loan(lent.group, need, loan))?;
-                borrowed.needs.get_mut().put_back(lent.group, left);
-            }
-            let excess = match borrowed.bytes() {
-                bytes if bytes == bytes_before => continue,
-                SHARED_BYTES_MAX.. if !self.is_alone => return Err(Trouble::Heavy),
-                bytes if bytes as u64 > bytes_max => format!("reads more than {} MiB", bytes_max >> 20),
-                _ if borrowed.passes() > PASSES_MAX => {
-                    format!("follows more than {PASSES_MAX} keys, one from the other")
-                }
-                _ if is_late => format!("takes more than {SCRIPT_TIMES} times busy-reply-threshold"),
-                _ => continue,
-            };
-            return Ok(Some(format!(
-                "ERR the request spans several groups and {excess}: give its keys one hash tag; nothing was changed"
-            )));
-        }
-        Ok(None)
+    let settled = run.settle(&fetcher, &mut borrowed, items).await?;
+    shard.libraries.replace(borrowed.digested_libraries());
+    let mut watched = borrowed.watched_numbers();
+    watched.sort_unstable();
+    for (group, number) in watched {
+        link.claims.borrow_mut().entry(group).or_default().numbers.push(number);
     }
-
-    fn pass<'r>(&mut self, requests: impl Iterator<Item = (&'r [u8], bool)>) -> Result<Pass, Trouble> {
-        let shard = &self.link.shard;
-        let mut decider = shard.decider.take().unwrap_or_default();
-        (decider.tuning, decider.receivers) = (shard.tuning.get(), shard.receivers.clone());
-        let began = runtime::pulse::now();
-        let pass = snapshot::caught(|| self.borrowed.pass(&mut decider, requests));
-        self.spent += runtime::pulse::now().saturating_sub(began);
-        let pass = pass.map_err(|_| Trouble::Failed(Outcome::Failed))?;
-        self.calls = decider.take_calls().map(Output::Calls);
-        shard.decider.set(Some(decider));
-        Ok(pass)
-    }
+    Ok((settled, borrowed.clocks()))
 }

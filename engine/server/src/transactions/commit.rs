@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft::GroupId;
 use redis::cross_group::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
-use redis::cross_group::{Borrowed, Changes, Copied, Need, Needs, StepAction, Window, encode_groups};
+use redis::cross_group::{Changes, Clocks, Copied, Need, Needs, StepAction, Window, encode_groups};
 use redis::pack;
 
 use super::link::{Answer, Link, MALFORMED, Trouble, trouble_of};
@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 /// Has each group that the transaction has locked prepare its changes.
 pub(super) async fn prepare(
     link: &Link,
-    borrowed: Borrowed,
+    clocks: &Clocks,
     mut changes: Changes,
     only_removes: bool,
 ) -> Result<Verdict, Trouble> {
@@ -32,9 +32,6 @@ pub(super) async fn prepare(
         copy(link, *copied).await?;
     }
     let mut claims = link.claims.borrow().clone();
-    let mut watched: Vec<_> = borrowed.watched_numbers().collect();
-    watched.sort_unstable();
-    watched.into_iter().for_each(|(group, number)| claims.entry(group).or_default().numbers.push(number));
     runtime::mutant!("borrowing.lender_does_not_prepare" => claims.retain(|group, _| changes.by_group.contains_key(group)));
     let (groups, mut bodies) = (claims.keys().copied().collect::<Vec<_>>(), Vec::new());
     for (group, claim) in claims {
@@ -42,7 +39,7 @@ pub(super) async fn prepare(
         let mut body =
             Vec::with_capacity(32 + 8 * claim.numbers.len() + own.len().min(link.shard.piece_bytes));
         claim.put(&mut body);
-        pack::put_number(&mut body, borrowed.ahead_of(group));
+        pack::put_number(&mut body, clocks.ahead_of(group));
         if body.len() + own.len() <= link.shard.piece_bytes {
             body.extend_from_slice(&own);
         } else {
@@ -56,9 +53,9 @@ pub(super) async fn prepare(
     for (&group, body) in groups.iter().zip(&bodies) {
         let step =
             StepAction::Prepare { grant: link.grant(group), growth, only_removes, groups: named, body };
-        link.ask_at(borrowed.time_ms(group), group, step);
+        link.ask_at(clocks.time_ms(group), group, step);
     }
-    drop((borrowed, bodies));
+    drop(bodies);
     await_prepared(link, groups).await
 }
 

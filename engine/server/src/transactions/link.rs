@@ -3,14 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::ranges::{RangeVersion, Ranges};
 use raft::{GroupId, Time};
 use redis::cross_group::answers::{NEVER, YES};
-use redis::cross_group::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId};
-use redis::pack::Pack;
+use redis::cross_group::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId, for_each_loan};
 use runtime::SocketId;
 
 use super::Coordinator;
@@ -114,6 +113,8 @@ pub(crate) struct Link {
     pub(crate) has_answered: Cell<bool>,
     /// It may be able to go on.
     pub(crate) is_due: Cell<bool>,
+    /// Its task has paused in [`Link::block_on`], and need not go on before it is due.
+    pub(crate) is_blocked: Cell<bool>,
     /// The bytes that it has moved, for which it waits until the pace allows them.
     pub(crate) unpaced_bytes: Cell<u64>,
 }
@@ -135,6 +136,7 @@ impl Link {
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
             is_due: Cell::new(true),
+            is_blocked: Cell::new(false),
             unpaced_bytes: Cell::new(0),
         })
     }
@@ -229,6 +231,20 @@ impl Link {
     pub(super) async fn consent(&self) -> Result<Answers, Trouble> {
         let answers = self.answers(|answer| trouble_of(answer).is_some()).await;
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
+    }
+
+    /// Awaits something from within a call that cannot return meanwhile, by pausing the task. `None`: the task is being dropped.
+    pub(super) fn block_on<R>(&self, future: impl Future<Output = R>) -> Option<R> {
+        let mut future = std::pin::pin!(future);
+        loop {
+            if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                return Some(result);
+            }
+            self.is_blocked.set(true);
+            let goes_on = runtime::pulse::suspend();
+            self.is_blocked.set(false);
+            goes_on.then_some(())?;
+        }
     }
 
     /// Waits until its shard's pace allows for `bytes` that it has moved. Replicas go first, but only for a while.
@@ -326,8 +342,8 @@ impl Link {
 /// A group's answer to a Lock.
 pub(super) struct Lent {
     pub(super) group: GroupId,
-    needs: Vec<u8>,
-    answer: Vec<u8>,
+    pub(super) needs: Vec<u8>,
+    pub(super) answer: Vec<u8>,
 }
 
 /// An answer is malformed.
@@ -343,8 +359,7 @@ impl Lent {
         &self,
         mut take: impl FnMut(Need<'_>, &[u8]) -> Option<()>,
     ) -> Result<&[u8], Trouble> {
-        let (mut needs, (_, mut loans)) = (Pack(&self.needs), Grant::split(&self.answer).ok_or(MALFORMED)?);
-        loans.try_for_each(|loan| take(Need::take(&mut needs)?, loan)).ok_or(MALFORMED)?;
-        Ok(needs.0)
+        let (_, loans) = Grant::split(&self.answer).ok_or(MALFORMED)?;
+        for_each_loan(&self.needs, loans, &mut take).ok_or(MALFORMED)
     }
 }

@@ -7,6 +7,7 @@
 //! | `item.rs` | a client's request, and which requests a transaction can carry |
 //! | `link.rs` | the rounds of steps and answers, and the grants |
 //! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
+//! | `running.rs` | the passes of an attempt, and its fetches |
 //! | `commit.rs` | Prepare, Commit and recovery |
 //! | `ranking.rs` | the order of published messages |
 //! | `moment.rs` | the moment of a backup |
@@ -19,6 +20,7 @@ mod link;
 mod moment;
 mod moving;
 mod ranking;
+mod running;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -73,6 +75,8 @@ pub(crate) struct Coordinator {
     pub(crate) moves_for: Cell<Option<u64>>,
     /// A longer body travels in pieces.
     piece_bytes: usize,
+    /// Passes may guess.
+    pub(crate) fetches_ahead: bool,
     texts: Texts,
     pub(crate) receivers: Option<Arc<dyn Receivers>>,
     pub(crate) tuning: Cell<Tuning>,
@@ -85,8 +89,9 @@ pub(crate) struct Coordinator {
     /// The rank of the next messages that a transaction publishes.
     pub(crate) next_rank: Cell<Rank>,
     last_nonce: Cell<u64>,
-    /// The compiled scripts. A pass takes them, and one that runs while that is paused compiles its own.
-    decider: Cell<Option<Box<Decider>>>,
+    /// The compiled scripts. A pass takes one set, and compiles its own if none is left.
+    #[expect(clippy::vec_box, reason = "they are large, and move with each pass")]
+    deciders: RefCell<Vec<Box<Decider>>>,
     /// The libraries that were borrowed last, behind their digest.
     libraries: RefCell<(u64, Rc<[u8]>)>,
     /// For each group: the ids of the commits that all their groups have.
@@ -100,6 +105,7 @@ impl Coordinator {
             ranges: RefCell::new(ranges),
             moves_for: Cell::new(None),
             piece_bytes,
+            fetches_ahead: true,
             texts,
             receivers: None,
             tuning: Cell::default(),
@@ -109,7 +115,7 @@ impl Coordinator {
             outputs: RefCell::default(),
             next_rank: Cell::new(Rank { group: 0, term: 0, number: 0 }),
             last_nonce: Cell::new(seed >> 1),
-            decider: Cell::default(),
+            deciders: RefCell::default(),
             libraries: RefCell::default(),
             forgettable: RefCell::default(),
         }

@@ -1,10 +1,6 @@
 //! What a transaction has borrowed, as the base of a rehearsal. A look at anything else is a *miss*, and becomes a need.
-//!
-//! Each group has its own ids of parts, so a borrowed value gets its place in a list as its id. Each group also has its own distance
-//! from the wall clock, so the deadlines of keys are converted to the least of those.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::rc::Rc;
@@ -13,164 +9,130 @@ use foldhash::{HashMap, HashSet};
 use net::level::{Feature, Level};
 use raft::GroupId;
 use runtime::pulse;
-use smallvec::SmallVec;
 
-use super::needs::{Need, Needs, STEP_BYTES, Window, numbered};
-use super::ranges::Ranges;
-
+use super::guesses::Guesses;
+use super::loans::{Arena, Clocks, Depth, Loans, NEW_IDS, PLACE_BITS, Source};
+use super::needs::{Need, Needs, PASSED_KEY_BYTES, STEP_BYTES, for_each_loan};
+use super::ranges::Next;
 use crate::base::hash::{Position, sip13};
 use crate::base::limits::Limits;
-use crate::base::pack::Pack;
 use crate::base::slot::{SLOT_COUNT, key_slot};
-use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Type, Usage, Value, Watched};
+use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Sieve, Sifted, Type, Usage, Value, Watched};
 use crate::data::scripts::StoredScripts;
-use crate::data::types::Extent;
 use crate::entry::claim::lock_number;
 use crate::entry::step::Grant;
-
-/// The ids of new values begin here. Below it the low bits of an id are a place in [`Borrowed::large`], counted from 1, and the
-/// others tell the copies of that value apart.
-pub(super) const NEW_IDS: u64 = 1 << 62;
-pub(super) const PLACE_BITS: u32 = 24;
+use crate::exec::scripts::Budget;
 
 /// The bytes that the first miss of a walk fetches.
 const WINDOW_BYTES: usize = 2 << 10;
 
-/// What a loan takes in memory beside its bytes.
-const LOAN_BYTES: usize = 96;
+/// Lookups in a large value fetch other parts ahead while all loans take less than this, and than a quarter of a request's memory.
+const AHEAD_BYTES_MAX: u64 = 16 << 20;
 
 /// A transaction's time follows that of its groups for this many passes. A script may name its keys by the time.
 const TIMED_PASSES: u32 = 4;
 
 const LENT_USAGE: Feature = Feature { what: "the use of a key in another group", needs: Level(4) };
+const SIFTED_WALKS: Feature = Feature { what: "a group that matches its keys for another", needs: Level(4) };
 
-pub(super) type Key = SmallVec<[u8; 32]>;
-
-/// How much of a key a command reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Depth {
-    /// Nothing: it replaces the value.
-    Name,
-    /// Its type and its deadline.
-    Outline,
-    Value,
+/// Fetches for a pass that waits.
+pub trait Fetch {
+    /// Gets the loans for all [needs](Borrowed::needs), and pauses the running task meanwhile. False: the attempt cannot go on.
+    fn fetch(&self, borrowed: &Borrowed<'_>) -> bool;
 }
 
-struct Loan {
-    kind: Type,
-    bytes: Key,
-    /// By the wall clock.
-    expires: Option<NonZeroU64>,
-    depth: Depth,
-}
-
-/// A borrowed value that has parts.
-pub(super) struct Large {
-    pub(super) group: GroupId,
-    /// Its id there.
-    pub(super) id: u64,
-    pub(super) key: (u8, Key),
-    pub(super) parts: Ranges<Vec<u8>>,
-}
-
-#[derive(Default)]
-struct Database {
-    /// `None`: the key does not exist.
-    keys: HashMap<Key, Option<Loan>>,
-    /// The keys by their cursors.
-    order: Ranges<SmallVec<[Key; 1]>>,
-    len: Option<usize>,
-    usages: HashMap<Key, Usage>,
+/// Something that is not borrowed. Keys go by their lock numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Miss {
+    Key(u64, Depth),
+    Usage(u64),
+    Len(u8),
+    /// An id, and the number of a part or of a walk's first one.
+    Part(u64, u64),
+    Parts(u64, u64),
+    /// A database, the hash of a sieve, and a cursor.
+    Keys(u8, u64, u64),
+    Libraries,
+    Scripts(u64),
 }
 
 /// The keys of all groups, as far as a transaction has borrowed them.
-pub struct Borrowed {
+pub struct Borrowed<'a> {
     pub(super) map: crate::Ranges,
     limits: Limits,
     seed: u64,
     /// The cluster's feature level.
     pub level: Level,
-    /// The count of this pass's random numbers.
-    pub(super) randoms: Cell<u64>,
-    wall_ms: u64,
-    /// For each group that has granted a lock: how far its time is ahead of the wall clock.
-    aheads: BTreeMap<GroupId, u64>,
-    ahead_ms: u64,
-    /// Some of those are above the least.
-    pub(super) has_uneven_times: bool,
-    databases: BTreeMap<u8, Database>,
-    pub(super) large: Vec<Large>,
-    places: HashMap<(GroupId, u64), usize>,
-    /// `None`: some group does not have the watch intact.
-    watches: HashMap<u64, Option<Vec<Watched>>>,
+    arena: &'a Arena,
+    fetcher: &'a dyn Fetch,
+    pub(super) loans: RefCell<Loans<'a>>,
+    /// Those of the loans, as of the start of the pass.
+    pub(super) libraries: Rc<[u8]>,
+    pub(super) scripts: StoredScripts,
     /// The number of slots that each watch must have keys of. A slot move may have lost some.
     pub(super) watched_slots: HashMap<u64, usize>,
-    /// The loans of [`Need::Skips`], joined.
-    pub(super) skips: HashMap<Vec<u8>, Vec<u8>>,
-    /// The libraries, behind their digest.
-    pub libraries: (u64, Rc<[u8]>),
-    pub(super) scripts: StoredScripts,
-    /// What must be fetched before the next pass, or locked before the changes are made.
+    /// What must be fetched next, or locked before the changes are made.
     pub needs: RefCell<Needs>,
     /// The keys that are claimed, by their lock numbers, with what was asked of them. Blind writes of plain commands are left out.
     asked: RefCell<HashMap<u64, Depth>>,
-    /// The misses of this pass: an id, a number in it, and whether a walk has missed.
-    pub(super) missed: RefCell<HashSet<(u64, u64, bool)>>,
+    /// The misses since the last fetch, and the count of the fetches.
+    pub(super) missed: RefCell<HashSet<Miss>>,
+    fetches: Cell<u32>,
     /// All groups are claimed whole.
     is_whole: Cell<bool>,
     /// What the running command reads, and the least that any command must.
     pub(super) depth: Cell<Depth>,
     pub(super) depth_min: Cell<Depth>,
     pub(super) passes: u32,
-    /// This pass has had a miss.
+    /// The count of this pass's random numbers.
+    pub(super) randoms: Cell<u64>,
+    /// While a pass waits for what it misses: the time of its scripts.
+    pub(super) waiting: Option<Rc<Budget>>,
+    /// This pass has gone on after a miss.
     pub(super) is_guess: Cell<bool>,
-    /// The calls that scripts may make after that miss.
-    pub(super) guesses_left: Cell<u64>,
-    pub(super) misses_before_call: Cell<usize>,
-    /// The last true reply that a script has had to each command.
-    pub(super) last_replies: RefCell<BTreeMap<&'static str, Vec<u8>>>,
-    bytes: usize,
+    pub(super) guesses: RefCell<Guesses>,
 }
 
-impl Borrowed {
-    /// Nothing yet. Passes with the same `seed` draw the same numbers.
-    pub fn new(map: crate::Ranges, limits: Limits, seed: u64, libraries: (u64, Rc<[u8]>)) -> Borrowed {
+impl<'a> Borrowed<'a> {
+    /// Nothing yet but `libraries`, behind their digest. Passes with the same `seed` draw the same numbers.
+    pub fn new(
+        (arena, fetcher): (&'a Arena, &'a dyn Fetch),
+        map: crate::Ranges,
+        limits: Limits,
+        seed: u64,
+        libraries: (u64, Rc<[u8]>),
+    ) -> Borrowed<'a> {
+        let mut loans = Loans::default();
+        loans.libraries = libraries;
         Borrowed {
             map,
             limits,
             seed,
             level: Level::FIRST,
-            randoms: Cell::new(0),
-            wall_ms: 0,
-            aheads: BTreeMap::new(),
-            ahead_ms: u64::MAX,
-            has_uneven_times: false,
-            databases: BTreeMap::new(),
-            large: Vec::new(),
-            places: HashMap::default(),
-            watches: HashMap::default(),
+            arena,
+            fetcher,
+            libraries: Rc::clone(&loans.libraries.1),
+            scripts: loans.scripts.clone(),
+            loans: RefCell::new(loans),
             watched_slots: HashMap::default(),
-            skips: HashMap::default(),
-            libraries,
-            scripts: StoredScripts::default(),
             needs: RefCell::default(),
             asked: RefCell::default(),
             missed: RefCell::default(),
+            fetches: Cell::new(0),
             is_whole: Cell::new(false),
             depth: Cell::new(Depth::Value),
             depth_min: Cell::new(Depth::Name),
             passes: 0,
+            randoms: Cell::new(0),
+            waiting: None,
             is_guess: Cell::new(false),
-            guesses_left: Cell::new(0),
-            misses_before_call: Cell::new(0),
-            last_replies: RefCell::default(),
-            bytes: 0,
+            guesses: RefCell::default(),
         }
     }
 
     /// About the memory of its loans.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.loans.borrow().bytes
     }
 
     /// The passes so far.
@@ -178,19 +140,39 @@ impl Borrowed {
         self.passes
     }
 
-    /// The transaction's time in the terms of a group.
-    pub fn time_ms(&self, group: GroupId) -> u64 {
-        self.wall_ms.saturating_add(self.ahead_of(group))
+    /// The misses that the last pass has left to be fetched.
+    pub fn misses(&self) -> usize {
+        self.missed.borrow().len()
     }
 
-    /// How far that is ahead of the wall clock.
-    pub fn ahead_of(&self, group: GroupId) -> u64 {
-        self.aheads.get(&group).copied().unwrap_or(0)
+    /// The transaction's time.
+    pub fn clocks(&self) -> Clocks {
+        self.loans.borrow().clocks.clone()
     }
 
-    /// A deadline of a group by the wall clock.
-    fn on_wall(&self, group: GroupId, at_ms: u64) -> Option<NonZeroU64> {
-        NonZeroU64::new(at_ms.saturating_sub(self.ahead_of(group)).max(at_ms.min(1)))
+    /// The libraries, behind their digest.
+    pub fn digested_libraries(&self) -> (u64, Rc<[u8]>) {
+        self.loans.borrow().libraries.clone()
+    }
+
+    /// The keys that the leaders have added to the claims, each with its group.
+    pub fn watched_numbers(&self) -> Vec<(GroupId, u64)> {
+        let loans = self.loans.borrow();
+        let watched = loans.watches.values().flatten().flatten();
+        watched.map(|Watched { db, key, .. }| (self.group_of(key), lock_number(*db, key))).collect()
+    }
+
+    /// Takes a group's answer to a Lock with some needs. `None`: it is malformed.
+    pub fn take_answer(&self, group: GroupId, needs: Vec<u8>, answer: Vec<u8>) -> Option<()> {
+        let (needs, answer) = (self.arena.keep(needs), self.arena.keep(answer));
+        let ((grant, lent), loans) = (Grant::split(answer)?, &mut *self.loans.borrow_mut());
+        loans.clocks.note(group, grant, self.passes < TIMED_PASSES && self.waiting.is_none());
+        let end_slot = self.map.slots(group).end;
+        let mut source = Source { group, end_slot, arena: self.arena, needs: &mut self.needs.borrow_mut() };
+        let left = for_each_loan(needs, lent, |need, loan| loans.take(&mut source, need, loan))?;
+        loans.bytes += left.len();
+        source.needs.put_back(group, left);
+        Some(())
     }
 
     #[inline]
@@ -198,29 +180,19 @@ impl Borrowed {
         self.map.group(key_slot(key))
     }
 
-    /// Takes the time of a grant.
-    pub fn note_grant(&mut self, group: GroupId, grant: Grant) {
-        if self.aheads.insert(group, grant.ahead_ms).is_none() || self.passes < TIMED_PASSES {
-            self.wall_ms = self.wall_ms.max(grant.time_ms.saturating_sub(grant.ahead_ms));
+    /// Claims a key and asks for as much of it, unless that has been done.
+    pub(super) fn ask_for(&self, db: u8, key: &[u8], depth: Depth) {
+        let number = lock_number(db, key);
+        if self.asked.borrow().get(&number) < Some(&depth) {
+            self.ask_again(number, db, key, depth);
         }
-        self.has_uneven_times |= self.aheads.len() > 1 && grant.ahead_ms != self.ahead_ms;
-        self.ahead_ms = self.ahead_ms.min(grant.ahead_ms);
     }
 
-    /// Claims a key, and asks for as much of it.
-    pub(super) fn ask_for(&self, db: u8, key: &[u8], depth: Depth) {
+    fn ask_again(&self, number: u64, db: u8, key: &[u8], depth: Depth) {
         pulse::work(4);
-        let (number, mut asked) = (lock_number(db, key), self.asked.borrow_mut());
-        let before = asked.get(&number).copied();
-        // Two keys can have one number, so a key that is missing after a fetch is asked for again.
-        let is_repeated =
-            || self.passes == 0 || depth == Depth::Name || !self.is_new_miss((0, number, false));
-        if is_repeated() && before >= Some(depth) {
-            return;
-        }
-        asked.insert(number, depth);
+        let is_new = self.asked.borrow_mut().insert(number, depth).is_none();
         let (group, mut needs) = (self.group_of(key), self.needs.borrow_mut());
-        if before.is_none() && !(self.passes > 0 && runtime::mutant!("borrowing.undeclared_not_locked")) {
+        if is_new && !(self.passes > 0 && runtime::mutant!("borrowing.undeclared_not_locked")) {
             needs.claim(group).numbers.push(number);
         }
         if depth > Depth::Name {
@@ -242,206 +214,182 @@ impl Borrowed {
         }
     }
 
-    /// Notes a miss, and returns whether this pass has not had it yet.
-    fn is_new_miss(&self, name: (u64, u64, bool)) -> bool {
-        self.is_guess.set(true);
-        self.missed.borrow_mut().insert(name)
+    /// Notes a miss, and returns whether it is new.
+    pub(super) fn is_new_miss(&self, miss: Miss) -> bool {
+        self.missed.borrow_mut().insert(miss)
     }
 
-    /// Takes a group's loan. `None`: it is malformed.
-    pub fn take_loan(&mut self, group: GroupId, need: Need<'_>, loan: &[u8]) -> Option<()> {
-        pulse::work(4 + loan.len() as u64 / 64);
-        self.bytes += LOAN_BYTES + loan.len();
-        let pack = &mut Pack(loan);
-        match need {
-            Need::Key { db, key, .. } if loan.is_empty() => {
-                self.databases.entry(db).or_default().keys.insert(Key::from_slice(key), None);
+    /// Forgets the misses, since all of them are fetched.
+    pub(super) fn end_fetch(&self) {
+        self.missed.borrow_mut().clear();
+        self.fetches.update(|count| count.wrapping_add(1));
+    }
+
+    /// Waits for what was missed, if this pass does so. False: the rest of the pass is a guess.
+    pub(super) fn await_misses(&self) -> bool {
+        let reading = || self.loans.borrow().clocks.reading();
+        let goes_on = self.waiting.as_ref().filter(|_| !self.is_guess.get()).is_some_and(|budget| {
+            runtime::mark!("borrowing.waits");
+            let before = reading();
+            if !budget.excluding(|| self.fetcher.fetch(self)) {
+                self.guesses.borrow_mut().stop();
+                return false;
             }
-            Need::Key { db, key, .. } => {
-                let id = self.take_value(group, db, key, pack)?;
-                if !pack.0.is_empty() {
-                    self.take_parts(group, (id, 0, 0), Window::decode(pack.0)?)?;
+            self.end_fetch();
+            // The first grant of a group can move the time, which all calls of a pass share.
+            reading() == before
+        });
+        self.is_guess.set(!goes_on);
+        self.guesses.borrow_mut().has_missed |= !goes_on;
+        goes_on
+    }
+
+    /// What stands under a key.
+    ///
+    /// # Errors
+    /// It is not borrowed to the depth of the running command, and has been asked for.
+    #[inline]
+    pub(super) fn look_up(&self, db: u8, key: &[u8]) -> Result<Option<Value<'a>>, ()> {
+        let (depth, loans) = (self.depth.get().max(self.depth_min.get()), self.loans.borrow());
+        match loans.key(db, key) {
+            Some(Some(loan)) if loan.depth >= depth => {
+                let expires = loan.value.expires.map(|at| at.saturating_add(loans.clocks.reading().1));
+                Ok(Some(Value { expires, ..loan.value }))
+            }
+            Some(None) => Ok(None),
+            _ if depth == Depth::Name => Ok(None),
+            _ => {
+                // Two keys can have one number, so a key that is missing after a fetch is asked for again.
+                let number = lock_number(db, key);
+                self.is_new_miss(Miss::Key(number, depth)).then(|| self.ask_again(number, db, key, depth));
+                Err(())
+            }
+        }
+    }
+
+    /// Asks for a part, or for those of a walk. The more fetches a value has taken, the more of it comes with the next.
+    fn miss_parts(&self, place: usize, miss: Miss) {
+        let loans = &mut *self.loans.borrow_mut();
+        let has_room = (loans.bytes as u64) < AHEAD_BYTES_MAX.min(self.limits.memory_bytes / 4);
+        let large = &mut loans.large[place];
+        let misses = large.parts.count_miss(self.fetches.get()).map(|count| count.min(20));
+        let ask = |from, bytes: usize| {
+            let bytes = bytes.min(if has_room { STEP_BYTES } else { STEP_BYTES / 16 });
+            self.needs.borrow_mut().add(large.group, Need::Parts { id: large.id, from, bytes });
+        };
+        match (miss, misses) {
+            (Miss::Parts(_, from), Some(count)) => ask(from, WINDOW_BYTES << (count * 3 / 2)),
+            (Miss::Parts(_, from), None) => ask(from, WINDOW_BYTES / 8),
+            (Miss::Part(_, number), _) => {
+                ask(number, 0);
+                if let (Some(count @ 4..), Some(first), true) = (misses, large.parts.gap(0), has_room) {
+                    ask(first, WINDOW_BYTES << (count * 2 / 3));
                 }
             }
-            Need::Parts { id, from, bytes } => {
-                self.take_parts(group, (id, from, bytes), Window::decode(loan)?)?
-            }
-            Need::Walk { db, from, bytes } => {
-                self.take_walk(group, (db, from, bytes), Window::decode(loan)?)?
-            }
-            Need::Len { db } => {
-                let len = self.databases.entry(db).or_default().len.get_or_insert(0);
-                *len = len.saturating_add(pack.number()?);
-            }
-            Need::Usage { db, key } => {
-                _ = self
-                    .databases
-                    .entry(db)
-                    .or_default()
-                    .usages
-                    .insert(Key::from_slice(key), Usage::take(pack)?)
-            }
-            Need::Watch { token } => self.take_watch(group, token, pack)?,
-            Need::Libraries { .. } if loan.is_empty() => {}
-            Need::Libraries { .. } => self.libraries = (pack.number()?, pack.0.into()),
-            Need::Scripts { .. } => self.scripts.add_encoded(pack)?,
-            Need::Skips { attempt } => {
-                let joined = self.skips.entry(attempt.to_vec()).or_insert_with(|| loan.to_vec());
-                joined.iter_mut().zip(loan).for_each(|(all, one)| *all |= one);
-            }
-            Need::Answer { .. } => return None,
-        }
-        Some(())
-    }
-
-    /// Returns the id that the value's parts have in its group.
-    fn take_value(&mut self, group: GroupId, db: u8, key: &[u8], pack: &mut Pack<'_>) -> Option<u64> {
-        let (kind, expires) = (Type::of(pack.number()?)?, self.on_wall(group, pack.number()?));
-        let (depth, bytes) = (if pack.flag()? { Depth::Outline } else { Depth::Value }, pack.next()?);
-        let id = Value { kind, bytes, expires }.extent().id;
-        let bytes = if id == 0 {
-            Key::from_slice(bytes)
-        } else {
-            let place = *self.places.entry((group, id)).or_insert(self.large.len());
-            let large = || Large { group, id, key: (db, Key::from_slice(key)), parts: Ranges::default() };
-            self.large.extend((place == self.large.len()).then(large));
-            Extent::renumbered(bytes, place as u64 + 1).into()
-        };
-        let known = self.databases.entry(db).or_default().keys.entry(Key::from_slice(key)).or_default();
-        if known.as_ref().is_none_or(|known| known.depth < depth) {
-            *known = Some(Loan { kind, bytes, expires, depth });
-        }
-        Some(id)
-    }
-
-    fn take_parts(
-        &mut self,
-        group: GroupId,
-        (id, from, bytes): (u64, u64, usize),
-        window: Window<'_>,
-    ) -> Option<()> {
-        let parts = &mut self.large[*self.places.get(&(group, id))?].parts;
-        for (number, part) in numbered(window.items) {
-            pulse::work(2);
-            parts.items.insert(number, part.to_vec());
-        }
-        parts.cover(from, window.last);
-        if let Some(from) = parts.gap(from).filter(|_| bytes > STEP_BYTES) {
-            self.needs.get_mut().add(group, Need::Parts { id, from, bytes: bytes - STEP_BYTES });
-        }
-        Some(())
-    }
-
-    fn take_walk(
-        &mut self,
-        group: GroupId,
-        (db, from, bytes): (u8, u64, usize),
-        window: Window<'_>,
-    ) -> Option<()> {
-        for (cursor, item) in numbered(window.items) {
-            let (pack, mut keys) = (&mut Pack(item), SmallVec::new());
-            while let Some(key) = pack.next() {
-                pulse::work(8);
-                self.bytes += 2 * LOAN_BYTES;
-                self.take_value(group, db, key, pack)?;
-                keys.push(Key::from_slice(key));
-            }
-            self.databases.entry(db).or_default().order.items.insert(cursor, keys);
-        }
-        let last = match self.map.slots(group).end {
-            SLOT_COUNT => window.last,
-            end => window.last.min(Position::slot_start(end).cursor() - 1),
-        };
-        self.databases.entry(db).or_default().order.cover(from, last);
-        if let Some(from) = window.last.checked_add(1).filter(|_| bytes > STEP_BYTES) {
-            self.needs.get_mut().add(group, Need::Walk { db, from, bytes: bytes - STEP_BYTES });
-        }
-        Some(())
-    }
-
-    fn take_watch(&mut self, group: GroupId, token: u64, pack: &mut Pack<'_>) -> Option<()> {
-        let mut all =
-            self.watches.remove(&token).unwrap_or(Some(Vec::new())).filter(|_| pack.flag().is_some());
-        while let Some(all) = all.as_mut().filter(|_| !pack.0.is_empty()) {
-            let (db, expires) = (pack.db()?, self.on_wall(group, pack.number()?));
-            all.push(Watched { db, key: pack.next()?.to_vec(), expires });
-        }
-        self.watches.insert(token, all);
-        Some(())
-    }
-
-    /// The keys that the leaders have added to the claims, each with its group.
-    pub fn watched_numbers(&self) -> impl Iterator<Item = (GroupId, u64)> {
-        let watched = self.watches.values().flatten().flatten();
-        watched.map(|Watched { db, key, .. }| (self.group_of(key), lock_number(*db, key)))
-    }
-
-    /// The borrowed value that has an id, or whose copy has it.
-    pub(super) fn large_of(&self, id: u64) -> Option<&Large> {
-        let place = usize::try_from(id % (1 << PLACE_BITS)).ok()?.checked_sub(1)?;
-        self.large.get(place).filter(|_| id < NEW_IDS)
-    }
-
-    /// Asks for the parts from a number on. Each further pass that misses a part fetches more, so that few passes reach all.
-    fn miss_parts(&self, id: u64, large: &Large, from: u64, is_walk: bool) {
-        if !self.is_new_miss((id, from, is_walk)) {
-            return;
-        }
-        let ask =
-            |from, bytes| self.needs.borrow_mut().add(large.group, Need::Parts { id: large.id, from, bytes });
-        let misses = large.parts.count_miss(self.passes).map(|count| count.min(40));
-        match misses {
-            Some(count) if is_walk => ask(from, WINDOW_BYTES << (count * 3 / 2).min(30)),
-            _ => ask(from, if is_walk { WINDOW_BYTES / 8 } else { 0 }),
-        }
-        if let (Some(count @ 4..), Some(first), false) = (misses, large.parts.gap(0), is_walk) {
-            ask(first, WINDOW_BYTES << (count * 2 / 3));
+            _ => unreachable!("the others are no parts"),
         }
     }
 
     /// Asks for the keys from a cursor on: in its group at first, and in all later groups if the walk goes on.
-    fn miss_keys(&self, db: u8, order: Option<&Ranges<SmallVec<[Key; 1]>>>, from: u64) {
-        if !self.is_new_miss((NEW_IDS + u64::from(db), from, true)) {
-            return;
-        }
+    fn miss_keys(&self, db: u8, sieve: &[u8], from: u64) {
         self.claim_all();
-        let misses = order.and_then(|order| order.count_miss(self.passes)).unwrap_or(0);
+        let loans = &mut *self.loans.borrow_mut();
+        let order = loans.order(db, sieve);
+        let earlier = order.count_miss(self.fetches.get()).map_or(0, |count| count - 1);
+        let (first_bytes, is_long) = match Sieve::decode(sieve).map(|sieve| sieve.count) {
+            None => (WINDOW_BYTES, earlier > 0),
+            Some(Some(count)) => (WINDOW_BYTES + PASSED_KEY_BYTES * count as usize, earlier > 0),
+            Some(None) => (STEP_BYTES, true),
+        };
+        let bytes = (first_bytes << (2 * earlier.min(5))).min(STEP_BYTES);
         for group in self.map.all() {
             let slots = self.map.slots(group);
-            let start = from.max(Position::slot_start(slots.start).cursor());
-            let gap = order.map_or(Some(start), |order| order.gap(start));
+            let gap = order.gap(from.max(Position::slot_start(slots.start).cursor()));
             if let Some(gap) = gap.filter(|gap| *gap < Position::slot_start(slots.end).cursor())
-                && (gap == from || misses > 0)
+                && (gap == from || is_long)
             {
-                let bytes = WINDOW_BYTES << (2 * misses).min(20);
-                self.needs.borrow_mut().add(group, Need::Walk { db, from: gap, bytes });
+                self.needs.borrow_mut().add(group, Need::Walk { db, from: gap, bytes, sieve });
             }
         }
     }
 
-    fn in_own_time(&self, at: Option<NonZeroU64>) -> Option<NonZeroU64> {
-        at.map(|at| at.saturating_add(self.ahead_ms))
+    /// The items that `next` finds from a number on. It has asked for a gap that it meets, and the walk ends there unless it waits.
+    fn walk_by<T>(&self, from: u64, next: impl Fn(u64) -> Next<T>) -> impl Iterator<Item = (u64, T)> {
+        let mut from = Some(from);
+        std::iter::from_fn(move || {
+            loop {
+                match next(from?) {
+                    Next::Item(number, item) => {
+                        from = number.checked_add(1);
+                        return Some((number, item));
+                    }
+                    Next::Gap(gap) => from = self.await_misses().then_some(gap),
+                    Next::End => from = None,
+                }
+            }
+        })
+    }
+
+    /// The keys of a database from a position on, as far as they pass an encoded sieve.
+    fn keys_from(
+        &self,
+        db: u8,
+        from: Position,
+        sieve: Vec<u8>,
+    ) -> impl Iterator<Item = Sifted<'_>> + use<'_, 'a> {
+        let next = move |cursor| {
+            let next = self.loans.borrow_mut().order(db, &sieve).next(cursor);
+            match next {
+                Next::Gap(gap) if gap >= Position::slot_start(SLOT_COUNT).cursor() => return Next::End,
+                Next::Gap(gap) if self.is_new_miss(Miss::Keys(db, sip13(&sieve), gap)) => {
+                    self.miss_keys(db, &sieve, gap)
+                }
+                _ => {}
+            }
+            next
+        };
+        self.walk_by(from.cursor(), next).map(|(cursor, (keys, passed))| Sifted {
+            position: Position::from_cursor(cursor),
+            keys: KeysAt::from_slice(&keys),
+            passed,
+        })
     }
 }
 
-impl Parts for Borrowed {
+impl Parts for Borrowed<'_> {
     fn part(&self, id: u64, number: u64) -> Option<&[u8]> {
-        let large = self.large_of(id)?;
-        let found = large.parts.items.get(&number);
-        if found.is_none() && large.parts.gap(number) == Some(number) {
-            self.miss_parts(id, large, number, false);
+        let place = self.loans.borrow().place_of(id)?;
+        loop {
+            {
+                let parts = &self.loans.borrow().large[place].parts;
+                let found = parts.items.get(&number).copied();
+                if found.is_some() || parts.gap(number) != Some(number) {
+                    return found;
+                }
+            }
+            let miss = Miss::Part(id, number);
+            self.is_new_miss(miss).then(|| self.miss_parts(place, miss));
+            self.await_misses().then_some(())?;
         }
-        found.map(Vec::as_slice)
     }
 
     fn parts(&self, id: u64, from: u64) -> Box<dyn Iterator<Item = (u64, &[u8])> + '_> {
-        let Some(large) = self.large_of(id) else { return Box::new(std::iter::empty()) };
-        let parts = large.parts.walk(from, move |gap| self.miss_parts(id, large, gap, true));
-        Box::new(parts.map(|(number, part)| (number, &part[..])))
+        let Some(place) = self.loans.borrow().place_of(id) else { return Box::new(std::iter::empty()) };
+        Box::new(self.walk_by(from, move |number| {
+            let next: Next<&[u8]> = self.loans.borrow().large[place].parts.next(number);
+            if let Next::Gap(gap) = next {
+                let miss = Miss::Parts(id, gap);
+                self.is_new_miss(miss).then(|| self.miss_parts(place, miss));
+            }
+            next
+        }))
     }
 
     fn alias(&self, id: u64, drawn: u64) -> Option<u64> {
-        self.large_of(id).map(|_| (id % (1 << PLACE_BITS)) | (drawn - self.drawn()) << PLACE_BITS)
+        self.loans
+            .borrow()
+            .place_of(id)
+            .map(|_| (id % (1 << PLACE_BITS)) | (drawn - self.drawn()) << PLACE_BITS)
     }
 }
 
@@ -454,41 +402,36 @@ macro_rules! unchanging {
     };
 }
 
-impl Keyspace for Borrowed {
+impl Keyspace for Borrowed<'_> {
     fn now_ms(&self) -> u64 {
-        self.wall_ms.saturating_add(self.ahead_ms)
+        let (wall_ms, ahead_ms) = self.loans.borrow().clocks.reading();
+        wall_ms.saturating_add(ahead_ms)
     }
 
     fn ahead_ms(&self) -> u64 {
-        self.ahead_ms
+        self.loans.borrow().clocks.reading().1
     }
 
     fn peek(&self, db: u8, key: &[u8]) -> Option<Value<'_>> {
-        let depth = self.depth.get().max(self.depth_min.get());
-        match self.databases.get(&db).and_then(|database| database.keys.get(key)) {
-            Some(Some(loan)) if loan.depth >= depth => {
-                return Some(Value {
-                    kind: loan.kind,
-                    bytes: &loan.bytes,
-                    expires: self.in_own_time(loan.expires),
-                });
+        loop {
+            match self.look_up(db, key) {
+                Ok(found) => return found,
+                Err(()) => self.await_misses().then_some(())?,
             }
-            Some(None) => {}
-            _ if depth == Depth::Name => {}
-            _ => self.ask_for(db, key, depth),
         }
-        None
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> Usage {
-        let known = self.databases.get(&db).and_then(|database| database.usages.get(key));
-        if known.is_none()
-            && self.level >= LENT_USAGE.needs
-            && self.is_new_miss((0, lock_number(db, key), true))
-        {
-            self.ask_for_usage(db, key);
+        loop {
+            let known = self.loans.borrow().databases.get(&db).and_then(|own| own.usages.get(key).copied());
+            if known.is_some() || self.level < LENT_USAGE.needs {
+                return known.unwrap_or(Usage::Unknown);
+            }
+            self.is_new_miss(Miss::Usage(lock_number(db, key))).then(|| self.ask_for_usage(db, key));
+            if !self.await_misses() {
+                return Usage::Unknown;
+            }
         }
-        known.copied().unwrap_or(Usage::Unknown)
     }
 
     fn limits(&self) -> Limits {
@@ -500,17 +443,19 @@ impl Keyspace for Borrowed {
     }
 
     fn libraries(&self) -> &Rc<[u8]> {
-        &self.libraries.1
+        &self.libraries
     }
 
     fn scripts(&self) -> &StoredScripts {
         &self.scripts
     }
 
+    /// A count depends on what the earlier writes of the pass have replaced, so a miss of it ends in another pass.
     fn len(&self, db: u8) -> usize {
-        let len = self.databases.get(&db).and_then(|database| database.len);
-        if len.is_none() && self.is_new_miss((NEW_IDS + u64::from(db), 0, false)) {
-            self.depth_min.set(Depth::Outline); // a count depends on what the writes replace
+        let len = self.loans.borrow().databases.get(&db).and_then(|database| database.len);
+        if len.is_none() && self.is_new_miss(Miss::Len(db)) {
+            self.is_guess.set(true);
+            self.depth_min.set(Depth::Outline);
             self.claim_all();
             self.map.all().for_each(|group| self.needs.borrow_mut().add(group, Need::Len { db }));
         }
@@ -518,18 +463,16 @@ impl Keyspace for Borrowed {
     }
 
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
-        let order = self.databases.get(&db).map(|database| &database.order);
-        match order {
-            _ if from >= Position::slot_start(SLOT_COUNT) => {}
-            None => self.miss_keys(db, None, from.cursor()),
-            Some(known) => {
-                let found = known.walk(from.cursor(), move |gap| self.miss_keys(db, order, gap));
-                return Box::new(found.map(|(cursor, keys)| {
-                    (Position::from_cursor(cursor), keys.iter().map(Key::as_slice).collect())
-                }));
-            }
-        }
-        Box::new(std::iter::empty())
+        Box::new(self.keys_from(db, from, Vec::new()).map(|found| (found.position, found.keys)))
+    }
+
+    fn sift(
+        &self,
+        db: u8,
+        from: Position,
+        sieve: Sieve<'_>,
+    ) -> Option<Box<dyn Iterator<Item = Sifted<'_>> + '_>> {
+        (self.level >= SIFTED_WALKS.needs).then(|| Box::new(self.keys_from(db, from, sieve.encode())) as _)
     }
 
     fn random(&self) -> u64 {
@@ -548,8 +491,12 @@ impl Keyspace for Borrowed {
     }
 
     fn watched(&self, token: u64) -> Option<Vec<Watched>> {
-        let converted = |one: &Watched| Watched { expires: self.in_own_time(one.expires), ..one.clone() };
-        let watched = self.watches.get(&token)?.as_ref()?;
+        let (loans, ahead_ms) = (self.loans.borrow(), self.ahead_ms());
+        let converted = |one: &Watched| Watched {
+            expires: one.expires.map(|at| at.saturating_add(ahead_ms)),
+            ..one.clone()
+        };
+        let watched = loans.watches.get(&token)?.as_ref()?;
         let slots = std::collections::BTreeSet::from_iter(watched.iter().map(|one| key_slot(&one.key)));
         let is_whole =
             slots.len() >= *self.watched_slots.get(&token)? || runtime::mutant!("moving.lost_watch_holds");

@@ -5,14 +5,17 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
+use net::level::{Feature, Level};
 use raft::GroupId;
 use runtime::pulse;
 
-use super::borrowed::{Borrowed, PLACE_BITS};
-use super::needs::put_parts;
+use super::borrowed::Borrowed;
+use super::loans::{Depth, PLACE_BITS};
+use super::needs::{Lender, put_parts};
+use super::patches;
 use crate::base::pack::{self, Pack, put_number, put_numbers};
 use crate::data::keyspace::{Expires, Keyspace, Type, Value};
-use crate::data::types::Extent;
+use crate::data::types::{Extent, KeyIn};
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::screen::Size;
 
@@ -20,12 +23,16 @@ use crate::exec::screen::Size;
 const KEPT: u32 = 0;
 const NEW: u32 = 1;
 
+const PATCHES: Feature = Feature { what: "a change of a part of a borrowed value", needs: Level(4) };
+
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
 pub enum Change<'a> {
     /// A key gets a value, whose deadline is by the wall clock, and that gets some parts.
     Put { db: u8, key: &'a [u8], value: Value<'a>, source: u32, parts: &'a [u8] },
+    /// The same for a value that keeps its id. In the place of its bytes it has a [patch](patches) of those that the key has.
+    Patch { db: u8, key: &'a [u8], value: Value<'a>, parts: &'a [u8] },
     /// A key is removed.
     Remove { db: u8, key: &'a [u8] },
     /// A keyspace event, with its [place](crate::notice::Place).
@@ -48,14 +55,18 @@ impl<'a> Change<'a> {
             Change::Command(bytes) => (3, 0, bytes),
             Change::Join(bytes) => (4, 0, bytes),
             Change::Slots(bytes) => (5, 0, bytes),
+            Change::Patch { db, key, .. } => (6, db, key),
         };
         out.extend([kind, db]);
         pack::put(out, key);
         match self {
             Change::Put { value, source, parts, .. } => {
-                put_numbers(out, [value.kind as u64, value.expires.map_or(0, u64::from)]);
-                pack::put(out, value.bytes);
+                put_value(out, value);
                 put_number(out, source.into());
+                pack::put(out, parts);
+            }
+            Change::Patch { value, parts, .. } => {
+                put_value(out, value);
                 pack::put(out, parts);
             }
             Change::Event { name, number, is_last, .. } => {
@@ -71,22 +82,31 @@ impl<'a> Change<'a> {
         let (kind, db, key) = (pack.number::<u8>()?, pack.db()?, pack.next()?);
         Some(match kind {
             0 => {
-                let (kind, expires) = (Type::of(pack.number()?)?, NonZeroU64::new(pack.number()?));
-                let value = Value { kind, expires, bytes: pack.next()? };
-                Change::Put { db, key, value, source: pack.number()?, parts: pack.next()? }
+                Change::Put { db, key, value: take_value(pack)?, source: pack.number()?, parts: pack.next()? }
             }
             1 => Change::Remove { db, key },
             2 => Change::Event { db, key, name: pack.next()?, number: pack.number()?, is_last: pack.flag()? },
             3 => Change::Command(key),
             4 => Change::Join(key),
             5 => Change::Slots(key),
+            6 => Change::Patch { db, key, value: take_value(pack)?, parts: pack.next()? },
             _ => return None,
         })
     }
 
-    /// Makes a [`Change::Put`], in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of the values that
-    /// came ahead.
-    pub fn make(self, keys: &mut impl Keyspace, ahead_ms: u64, pieces: &BTreeMap<u32, u64>) {
+    /// The key that gets another value, or none.
+    pub fn key(self) -> Option<(u8, &'a [u8])> {
+        match self {
+            Change::Put { db, key, .. } | Change::Patch { db, key, .. } | Change::Remove { db, key } => {
+                Some((db, key))
+            }
+            _ => None,
+        }
+    }
+
+    /// Makes a [`Change::Put`] or a [`Change::Patch`], in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of
+    /// the values that came ahead.
+    pub fn make(self, keys: &mut impl Lender, ahead_ms: u64, pieces: &BTreeMap<u32, u64>) {
         match self {
             Change::Put { db, key, value, source, parts } => {
                 let expires =
@@ -103,6 +123,15 @@ impl<'a> Change<'a> {
                 put_parts(keys, id, parts);
                 keys.put_value(db, key, value.kind, &Extent::renumbered(value.bytes, id), expires);
             }
+            Change::Patch { db, key, value, parts } => {
+                runtime::mark!("borrowing.patched");
+                let patched = keys.locked_bytes(db, key).and_then(|old| patches::apply(old, value.bytes));
+                runtime::assert_in_tests!(patched.is_some(), "a locked key keeps its value");
+                if let Some(bytes) = patched {
+                    let value = Value { bytes: &bytes, ..value };
+                    Change::Put { db, key, value, source: KEPT, parts }.make(keys, ahead_ms, pieces);
+                }
+            }
             Change::Remove { .. }
             | Change::Event { .. }
             | Change::Command(_)
@@ -110,6 +139,19 @@ impl<'a> Change<'a> {
             | Change::Slots(_) => {}
         }
     }
+}
+
+fn put_value(out: &mut Vec<u8>, value: Value<'_>) {
+    put_numbers(out, [value.kind as u64, value.expires.map_or(0, u64::from)]);
+    pack::put(out, value.bytes);
+}
+
+fn take_value<'a>(pack: &mut Pack<'a>) -> Option<Value<'a>> {
+    Some(Value {
+        kind: Type::of(pack.number()?)?,
+        expires: NonZeroU64::new(pack.number()?),
+        bytes: pack.next()?,
+    })
 }
 
 /// A value whose parts must be copied to another key, as pieces.
@@ -141,8 +183,24 @@ impl Changes {
         change.put(self.by_group.entry(group).or_default());
     }
 
+    /// Adds a value that keeps its id, as a patch if there is one.
+    fn add_kept(
+        &mut self,
+        group: GroupId,
+        (db, key): KeyIn<'_>,
+        value: Value<'_>,
+        patch: Option<Vec<u8>>,
+        parts: &[u8],
+    ) {
+        match &patch {
+            Some(bytes) => self.add(group, Change::Patch { db, key, value: Value { bytes, ..value }, parts }),
+            None => self.add(group, Change::Put { db, key, value, source: KEPT, parts }),
+        }
+    }
+
     /// Adds the changed keys of a rehearsal on `borrowed`, and its events.
-    pub(super) fn add_rehearsed(&mut self, borrowed: &Borrowed, rehearsal: &Rehearsal<'_>) {
+    pub(super) fn add_rehearsed(&mut self, borrowed: &Borrowed<'_>, rehearsal: &Rehearsal<'_>) {
+        let loans = borrowed.loans.borrow();
         for (db, base, key, value) in rehearsal.changed_keys() {
             let group = borrowed.group_of(key);
             let Some(mut value) = value else {
@@ -154,8 +212,13 @@ impl Changes {
             value.expires =
                 value.expires.and_then(|at| NonZeroU64::new(borrowed.to_wall_ms(at.get()).max(1)));
             let (id, mut parts) = (value.extent().id, Vec::new());
+            let patch_to = |bytes: &[u8]| {
+                (bytes.len() >= patches::VALUE_BYTES_MIN && borrowed.level >= PATCHES.needs).then_some(())?;
+                let loan = loans.key(base?, key)??;
+                patches::between(Some(loan.stored).filter(|_| loan.depth == Depth::Value)?, bytes)
+            };
             if id == 0 {
-                self.add(group, Change::Put { db, key, value, source: KEPT, parts: &[] });
+                self.add_kept(group, (db, key), value, patch_to(value.bytes), &[]);
                 continue;
             }
             let mut add_part = |(number, part): (u64, &[u8])| {
@@ -163,11 +226,9 @@ impl Changes {
                 put_number(&mut parts, number);
                 pack::put(&mut parts, part);
             };
-            let (source, own_id) = match borrowed.large_of(id) {
+            let (source, own_id) = match loans.place_of(id).map(|place| &loans.large[place]) {
                 None => (NEW, 1),
-                Some(large)
-                    if id >> PLACE_BITS == 0 && (base, key) == (Some(large.key.0), &large.key.1[..]) =>
-                {
+                Some(large) if id >> PLACE_BITS == 0 && (base, key) == (Some(large.key.0), large.key.1) => {
                     (KEPT, large.id)
                 }
                 Some(large) if large.parts.gap(0).is_none() => {
@@ -182,7 +243,10 @@ impl Changes {
             };
             rehearsal.changed_parts(id).for_each(add_part);
             let value = Value { bytes: &Extent::renumbered(value.bytes, own_id), ..value };
-            self.add(group, Change::Put { db, key, value, source, parts: &parts });
+            match source {
+                KEPT => self.add_kept(group, (db, key), value, patch_to(value.bytes), &parts),
+                _ => self.add(group, Change::Put { db, key, value, source, parts: &parts }),
+            }
         }
         for (number, (name, db, key)) in rehearsal.events.iter().enumerate() {
             let (name, is_last) = (name.as_bytes(), number + 1 == rehearsal.events.len());

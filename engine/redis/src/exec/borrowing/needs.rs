@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use raft::GroupId;
 
+use crate::base::glob;
 use crate::base::hash::Position;
 use crate::base::limits::pulsing_slices;
 use crate::base::pack::{self, Pack, put_number, put_numbers};
-use crate::data::keyspace::{Keyspace, Type, Value};
+use crate::data::keyspace::{Keyspace, Sieve, Type, Value};
 use crate::entry::claim::Claim;
 use crate::entry::command::Command;
 use crate::exec::waiting::Queues;
@@ -17,6 +18,10 @@ pub(super) const STEP_BYTES: usize = 1 << 20;
 
 /// A value whose parts take no more is lent with them.
 const WHOLE_BYTES_MAX: u64 = 4 << 10;
+
+/// What a key that a sieve leaves out counts for in the bytes of a window, and the most such keys between two items.
+pub(super) const PASSED_KEY_BYTES: usize = 16;
+const PASSED_KEYS_MAX: u32 = 1024;
 
 /// A longer string is left out of an outline.
 const OUTLINE_BYTES_MAX: usize = 32;
@@ -29,8 +34,8 @@ pub enum Need<'a> {
     Key { db: u8, is_outline: bool, key: &'a [u8] },
     /// About `bytes` of a value's parts from a number on, as a [`Window`]. With 0 bytes it is that part alone.
     Parts { id: u64, from: u64, bytes: usize },
-    /// The same of the outlines of a database's keys, from a cursor on.
-    Walk { db: u8, from: u64, bytes: usize },
+    /// The same of the outlines of a database's keys, from a cursor on. An encoded [`Sieve`] needs feature level 4.
+    Walk { db: u8, from: u64, bytes: usize, sieve: &'a [u8] },
     /// How a key is used. Needs feature level 4.
     Usage { db: u8, key: &'a [u8] },
     /// The number of a database's keys.
@@ -52,7 +57,7 @@ impl<'a> Need<'a> {
         let (numbers, bytes): ([u64; 4], &[u8]) = match self {
             Need::Key { db, is_outline, key } => ([0, db.into(), is_outline.into(), 0], key),
             Need::Parts { id, from, bytes } => ([1, id, from, bytes as u64], &[]),
-            Need::Walk { db, from, bytes } => ([2, db.into(), from, bytes as u64], &[]),
+            Need::Walk { db, from, bytes, sieve } => ([2, db.into(), from, bytes as u64], sieve),
             Need::Usage { db, key } => ([9, db.into(), 0, 0], key),
             Need::Len { db } => ([3, db.into(), 0, 0], &[]),
             Need::Watch { token } => ([4, token, 0, 0], &[]),
@@ -72,7 +77,7 @@ impl<'a> Need<'a> {
         Some(match kind {
             0 => Need::Key { db: db?, is_outline: from != 0, key: string },
             1 => Need::Parts { id: first, from, bytes },
-            2 => Need::Walk { db: db?, from, bytes },
+            2 => Need::Walk { db: db?, from, bytes, sieve: string },
             3 => Need::Len { db: db? },
             4 => Need::Watch { token: first },
             5 => Need::Libraries { digest: first },
@@ -149,17 +154,38 @@ impl<'a> Window<'a> {
     }
 
     fn put<B: AsRef<[u8]>>(items: impl Iterator<Item = (u64, B)>, bytes: usize, out: &mut Vec<u8>) {
-        let (end, mut last) = (out.len() + bytes.clamp(1, STEP_BYTES), u64::MAX);
-        for (number, item) in items {
+        Window::put_weighed(items.map(|(number, item)| (number, item, 0)), bytes, out);
+    }
+
+    /// The same for items that count for some more bytes than they have.
+    fn put_weighed<B: AsRef<[u8]>>(
+        items: impl Iterator<Item = (u64, B, usize)>,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) {
+        let (mut end, mut last) = (out.len() + bytes.clamp(1, STEP_BYTES), u64::MAX);
+        for (number, item, more_bytes) in items {
             if out.len() >= end {
                 last = number - 1;
                 break;
             }
             put_number(out, number);
             pack::put(out, item.as_ref());
+            end = end.saturating_sub(more_bytes);
         }
         out.extend_from_slice(&last.to_le_bytes());
     }
+}
+
+/// Gives each of a Lock's needs with its loan to `take`, and returns the needs that are left. `None`: something is malformed.
+pub fn for_each_loan<'a>(
+    needs: &'a [u8],
+    mut loans: Pack<'a>,
+    mut take: impl FnMut(Need<'a>, &'a [u8]) -> Option<()>,
+) -> Option<&'a [u8]> {
+    let mut needs = Pack(needs);
+    loans.try_for_each(|loan| take(Need::take(&mut needs)?, loan))?;
+    Some(needs.0)
 }
 
 /// The items of a [`Window`], or the parts of a change.
@@ -181,6 +207,9 @@ pub trait Lender: Keyspace {
 
     /// A hash of its libraries, which is not 0.
     fn libraries_digest(&self) -> u64;
+
+    /// The bytes of a key that a transaction has locked. Its deadline may have passed since it was lent.
+    fn locked_bytes(&self, db: u8, key: &[u8]) -> Option<&[u8]>;
 
     /// Answers a query at a time.
     fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>);
@@ -251,16 +280,12 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
             out.extend_from_slice(&from.to_le_bytes());
         }
         Need::Parts { id, from, bytes } => Window::put(keys.parts(id, from), bytes, out),
-        Need::Walk { db, from, bytes } => {
-            let outlines = keys.walk(db, Position::from_cursor(from)).map(|(position, names)| {
-                let mut item = Vec::new();
-                for (key, value) in names.into_iter().filter_map(|key| Some((key, keys.peek(db, key)?))) {
-                    pack::put(&mut item, key);
-                    put_value(value, true, &mut item);
-                }
-                (position.cursor(), item)
-            });
-            Window::put(outlines, bytes, out);
+        Need::Walk { db, from, bytes, sieve } => {
+            Window::put_weighed(
+                outlines(keys, db, Position::from_cursor(from), Sieve::decode(sieve)),
+                bytes,
+                out,
+            );
         }
         Need::Usage { db, key } => keys.usage(db, key).put(out),
         Need::Len { db } => put_number(out, keys.len(db) as u64),
@@ -288,6 +313,33 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
             }
         }
     }
+}
+
+/// The items of a walk. With a sieve each begins with the number of the keys that were left out before it, and may have no key.
+fn outlines(
+    keys: &impl Lender,
+    db: u8,
+    from: Position,
+    sieve: Option<Sieve<'_>>,
+) -> impl Iterator<Item = (u64, Vec<u8>, usize)> {
+    let (mut passed, passed_max) =
+        (0, sieve.and_then(|sieve| sieve.count).unwrap_or(u32::MAX).min(PASSED_KEYS_MAX));
+    keys.walk(db, from).filter_map(move |(position, mut names)| {
+        let mut item = Vec::new();
+        if let Some(sieve) = sieve {
+            names.retain(|name| glob::matches(sieve.pattern, name));
+            if names.is_empty() && passed + 1 < passed_max {
+                passed += 1;
+                return None;
+            }
+            put_number(&mut item, passed.into());
+        }
+        for (key, value) in names.into_iter().filter_map(|key| Some((key, keys.peek(db, key)?))) {
+            pack::put(&mut item, key);
+            put_value(value, true, &mut item);
+        }
+        Some((position.cursor(), item, PASSED_KEY_BYTES * std::mem::take(&mut passed) as usize))
+    })
 }
 
 /// Writes the type, the deadline, whether the bytes are left out, and the bytes.

@@ -1,9 +1,11 @@
 //! The passes of a transaction's requests over what it has borrowed.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
-use super::borrowed::{Borrowed, Depth};
+use super::borrowed::{Borrowed, Miss};
 use super::changes::{Change, Changes};
+use super::loans::Depth;
 use super::needs::Need;
 use crate::base::args::is;
 use crate::base::events::Class;
@@ -19,14 +21,6 @@ use crate::exec::waiting::attempt_across;
 use crate::exec::work::execute;
 use crate::spec::{Flag, Registry, Specs};
 
-/// The calls that scripts may make on a guess, and how many more for each call before the first miss. A guess may never end.
-const GUESSES: u64 = 8192;
-const GUESSES_PER_CALL: u64 = 4;
-
-/// From this pass on, every second one guesses that a call with a miss answers as the last one of its command did. A script that
-/// fails at nil would otherwise find one key in each pass.
-const IMITATES_FROM: u32 = 6;
-
 /// A pass takes no further request once its replies and changes have this size.
 const PASS_BYTES_MAX: u64 = 8 << 20;
 
@@ -34,6 +28,15 @@ const PASS_BYTES_MAX: u64 = 8 << 20;
 const MOVED_ERROR_MS_MAX: u64 = 1000;
 const UNEVEN_TIMES: &str =
     "ERR the clocks were set back, and the deadlines of fields cannot go to that group: use DUMP and RESTORE";
+
+/// What a pass does at something that is not borrowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtMiss {
+    /// It goes on without it, to find more of what it lacks.
+    Guesses,
+    /// It waits for it.
+    Waits,
+}
 
 /// How a pass has ended. Each number is the place of a request, before which all ran without a miss.
 #[derive(Debug)]
@@ -88,35 +91,33 @@ fn depth_of(command: &Command<'_>) -> Option<Depth> {
     })
 }
 
-impl Reach for Borrowed {
+impl Reach for Borrowed<'_> {
     fn admits(&self, call: &Call<'_>, is_scripted: bool) -> bool {
         let depth = depth_of_call(call);
         self.depth.set(depth);
         if !is_scripted {
             return true;
         }
-        self.misses_before_call.set(self.missed.borrow().len());
-        // A command that stops at its first absent key would take a pass for each.
+        self.guesses.borrow_mut().has_missed = false;
+        // A command that stops at its first absent key would take a fetch for each.
+        let mut lacks_any = false;
         call.for_each_key(|db, key| match depth.max(self.depth_min.get()) {
             Depth::Name => self.ask_for(db, key, depth),
-            _ => _ = self.peek(db, key),
+            _ => lacks_any |= self.look_up(db, key).is_err(),
         });
-        let left = self.guesses_left.get();
-        self.guesses_left.set(if self.is_guess.get() {
-            left.saturating_sub(1)
-        } else {
-            left + GUESSES_PER_CALL
-        });
-        left > 0
+        if lacks_any {
+            self.await_misses();
+        }
+        self.guesses.borrow_mut().admit(self.is_guess.get())
     }
 
     fn shift_ms(&self, call: &Call<'_>, keys: &dyn Keyspace) -> Result<u64, &'static str> {
-        if !self.has_uneven_times {
+        if !self.loans.borrow().clocks.are_uneven() {
             return Ok(0);
         }
         let (mut first, mut are_apart) = (None, false);
         call.for_each_key(|db, key| {
-            let ahead_ms = self.ahead_of(self.group_of(key));
+            let ahead_ms = self.loans.borrow().clocks.ahead_of(self.group_of(key));
             are_apart |= first.get_or_insert((db, key, ahead_ms)).2.abs_diff(ahead_ms) > MOVED_ERROR_MS_MAX;
         });
         let Some((db, key, ahead_ms)) = first else { return Ok(0) };
@@ -127,27 +128,15 @@ impl Reach for Borrowed {
         }
     }
 
-    fn has_guessed(&self) -> bool {
-        self.is_guess.get()
-    }
-
-    fn review_reply(&self, name: &'static str, out: &mut Vec<u8>, start: usize) {
-        if self.passes < IMITATES_FROM || self.passes % 2 == 1 {
-            return;
-        }
-        let mut replies = self.last_replies.borrow_mut();
-        if !self.is_guess.get() {
-            out.get(start..).unwrap_or_default().clone_into(replies.entry(name).or_default());
-        } else if let Some(last) =
-            replies.get(name).filter(|_| self.missed.borrow().len() > self.misses_before_call.get())
-        {
-            out.truncate(start);
-            out.extend_from_slice(last);
+    fn review_reply(&self, call: &Call<'_>, out: &mut Vec<u8>, start: usize) {
+        match self.is_guess.get() {
+            true => self.guesses.borrow().imitate(call, out, start),
+            false => self.guesses.borrow_mut().remember(call, out, start),
         }
     }
 }
 
-impl Borrowed {
+impl Borrowed<'_> {
     /// Notes what a request is known to need. It watches keys in the slots `watched`, and `text_of` has the node's scripts.
     pub fn foresee(
         &mut self,
@@ -214,16 +203,19 @@ impl Borrowed {
         let home = first.map_or(self.map.group(0), |key| self.group_of(key));
         self.needs.get_mut().claim(home); // for its time
         let sha = call.args.iter().next().filter(|_| spec.name.starts_with("evalsha")).and_then(name_of);
-        let (need, name) = match (spec.name, &sha) {
-            ("fcall" | "fcall_ro" | "function", _) => (Need::Libraries { digest: self.libraries.0 }, 0),
-            ("script", _) => (Need::Scripts { name: &[] }, 1),
-            (_, Some(sha)) if self.scripts.get(sha).is_none() => match text_of(sha) {
-                Some(text) => return self.scripts.add_named(*sha, text),
-                None => (Need::Scripts { name: sha }, lock_number(0, sha) ^ u64::from(home.0)),
+        let loans = self.loans.get_mut();
+        let (need, miss) = match (spec.name, &sha) {
+            ("fcall" | "fcall_ro" | "function", _) => {
+                (Need::Libraries { digest: loans.libraries.0 }, Miss::Libraries)
+            }
+            ("script", _) => (Need::Scripts { name: &[] }, Miss::Scripts(0)),
+            (_, Some(sha)) if loans.scripts.get(sha).is_none() => match text_of(sha) {
+                Some(text) => return loans.scripts.add_named(*sha, text),
+                None => (Need::Scripts { name: sha }, Miss::Scripts(lock_number(0, sha) ^ u64::from(home.0))),
             },
             _ => return,
         };
-        if self.missed.get_mut().insert((0, name, true)) {
+        if self.is_new_miss(miss) {
             self.needs.get_mut().add(home, need);
         }
     }
@@ -232,12 +224,22 @@ impl Borrowed {
     pub fn pass<'r>(
         &mut self,
         decider: &mut Decider,
+        at_miss: AtMiss,
         requests: impl Iterator<Item = (&'r [u8], bool)>,
     ) -> Pass {
-        self.passes += 1;
-        self.missed.get_mut().clear();
-        (self.is_guess, self.randoms, self.guesses_left) = (false.into(), 0.into(), GUESSES.into());
+        self.guesses.get_mut().begin_pass(self.passes, self.missed.get_mut().len());
+        self.end_fetch();
+        let loans = self.loans.get_mut();
+        (self.libraries, self.scripts) = (Rc::clone(&loans.libraries.1), loans.scripts.clone());
+        (self.passes, self.is_guess, self.randoms) = (self.passes + 1, false.into(), 0.into());
         decider.begin_pass(self.limits());
+        self.waiting = (at_miss == AtMiss::Waits).then(|| Rc::clone(&decider.budget));
+        let pass = self.run_all(decider, requests);
+        self.waiting = None;
+        pass
+    }
+
+    fn run_all<'r>(&self, decider: &mut Decider, requests: impl Iterator<Item = (&'r [u8], bool)>) -> Pass {
         let mut rehearsal = Rehearsal::new(self, 0);
         rehearsal.wanted_events = decider.tuning.settings.events;
         let (mut settled, mut waiters) = (Settled::default(), Changes::default());
@@ -289,7 +291,7 @@ impl Borrowed {
         self.depth.set(depth.unwrap_or(Depth::Value));
         match (&command, depth) {
             (Command::Wait(wait), _) => {
-                let skips = self.skips.get(request).map_or(&[][..], Vec::as_slice);
+                let skips = &self.loans.borrow().skips.get(request).cloned().unwrap_or_default();
                 command.for_each_call(|call| keys.shift_ms = self.shift_ms(call, keys).unwrap_or(0));
                 let leave = WaiterAction::Leave.entry(wait.waiter, 0);
                 let change = |group, place: Option<&[u8]>| {

@@ -1,6 +1,5 @@
 //! The borrowed stretches of something that has numbered items: the parts of a value, or the keys of a database.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// Items by number, and the stretches of numbers in which no item is missing.
@@ -9,8 +8,17 @@ pub(super) struct Ranges<T> {
     pub(super) items: BTreeMap<u64, T>,
     /// The last number of each stretch, by its first. Stretches do not touch.
     known: BTreeMap<u64, u64>,
-    /// The last pass that has missed an item, and the count of such passes.
-    misses: Cell<(u32, u32)>,
+    /// The last fetch that was asked for a missing item, and the count of such fetches.
+    misses: (u32, u32),
+}
+
+/// What follows a number.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next<T> {
+    Item(u64, T),
+    /// It is not known from this number on.
+    Gap(u64),
+    End,
 }
 
 impl<T> Ranges<T> {
@@ -33,19 +41,23 @@ impl<T> Ranges<T> {
         }
     }
 
-    /// The items from a number on. At the first gap it calls `miss`, and ends.
-    pub(super) fn walk(&self, from: u64, miss: impl FnOnce(u64)) -> impl Iterator<Item = (u64, &T)> {
+    /// The first item from a number on.
+    pub(super) fn next(&self, from: u64) -> Next<T>
+    where
+        T: Clone,
+    {
         let gap = self.gap(from);
-        let known =
-            self.items.range(from..).take_while(move |(number, _)| gap.is_none_or(|gap| **number < gap));
-        let end = std::iter::once_with(move || gap.map(miss)).filter_map(|_| None);
-        known.map(|(number, item)| (*number, item)).chain(end)
+        match self.items.range(from..).next().filter(|(number, _)| gap.is_none_or(|gap| **number < gap)) {
+            Some((number, item)) => Next::Item(*number, item.clone()),
+            None => gap.map_or(Next::End, Next::Gap),
+        }
     }
 
-    /// Notes a miss. For the first one of its pass it returns how many passes have had one.
-    pub(super) fn count_miss(&self, pass: u32) -> Option<u32> {
-        let (last, count) = self.misses.get();
-        (last != pass).then(|| self.misses.replace((pass, count + 1)).1 + 1)
+    /// Notes a miss. For the first one of its fetch it returns how many fetches have had one.
+    pub(super) fn count_miss(&mut self, fetch: u32) -> Option<u32> {
+        let (last, count) = self.misses;
+        (last != fetch).then(|| self.misses = (fetch, count.saturating_add(1)))?;
+        Some(self.misses.1)
     }
 }
 
@@ -54,17 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_misses_only_when_it_reaches_a_gap() {
+    fn an_item_behind_a_gap_is_not_the_next() {
         let mut ranges = Ranges { items: [(2, 'a'), (7, 'b'), (12, 'c')].into(), ..Ranges::default() };
         [(0, 3), (6, 9), (4, 5), (12, u64::MAX)]
             .into_iter()
             .for_each(|(first, last)| ranges.cover(first, last));
-        let missed = Cell::new(None);
-        let walk =
-            |from, most| (ranges.walk(from, |at| missed.set(Some(at))).take(most).count(), missed.take());
         assert_eq!(
-            [walk(0, 2), walk(0, 3), walk(11, 1), walk(12, 5)],
-            [(2, None), (2, Some(10)), (0, Some(11)), (1, None)]
+            [3, 8, 11, 12, 13].map(|from| ranges.next(from)),
+            [Next::Item(7, 'b'), Next::Gap(10), Next::Gap(11), Next::Item(12, 'c'), Next::End]
         );
     }
 }

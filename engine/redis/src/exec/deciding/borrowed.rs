@@ -15,8 +15,19 @@ pub(super) fn names_keys(call: &Call<'_>) -> bool {
 }
 
 impl Decider {
-    /// Begins a pass. The calls of the pass before do not count.
+    /// Whether functions have run in the last pass. Their local variables stay only if that is [confirmed](Decider::confirm_pass).
+    pub fn awaits_confirmation(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Notes that the last pass has taken effect.
+    pub fn confirm_pass(&mut self) {
+        self.unconfirmed.clear();
+    }
+
+    /// Begins a pass. The calls of the pass before do not count, nor does what it has left in Lua, unless it was confirmed.
     pub(crate) fn begin_pass(&mut self, limits: Limits) {
+        self.unconfirmed.drain(..).for_each(|library| self.functions.reset(&library));
         self.set_budget(limits);
         self.budget.renew(time_ms(self.tuning.settings.script_ms));
         self.calls = None;

@@ -127,10 +127,10 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
         }
         let existing = row.is(Mark::IgnoresMissingKeys).then(|| self.existing(&args[1..]));
         let args = List::slice(existing.as_deref().unwrap_or(&args[1..]));
-        let start = out.len();
-        self.decision.write(&Call::writing(self.decision.dialect(), self.db, number, args), out);
+        let (start, call) = (out.len(), Call::writing(self.decision.dialect(), self.db, number, args));
+        self.decision.write(&call, out);
         if let Some(reach) = self.decision.reach {
-            reach.review_reply(row.name, out, start);
+            reach.review_reply(&call, out, start);
         }
         Ok(())
     }

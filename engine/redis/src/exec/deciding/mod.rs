@@ -87,12 +87,7 @@ pub trait Reach {
     }
 
     /// Sees the reply to a script's call, which stands in `out` from `start` on, and may replace that of a guess.
-    fn review_reply(&self, _name: &'static str, _out: &mut Vec<u8>, _start: usize) {}
-
-    /// Whether a reply so far was a guess, so that the decision will be made again.
-    fn has_guessed(&self) -> bool {
-        false
-    }
+    fn review_reply(&self, _call: &Call<'_>, _out: &mut Vec<u8>, _start: usize) {}
 }
 
 /// The refusal of a decision that is void.
@@ -113,6 +108,8 @@ pub struct Decider {
     stage: Option<u64>,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
+    /// The libraries whose functions have run in a pass that may not count.
+    pub(crate) unconfirmed: Vec<Vec<u8>>,
     pub(crate) budget: Rc<Budget>,
     /// The commands that scripts have called, until the node takes them.
     calls: Option<Box<CallStatistics>>,

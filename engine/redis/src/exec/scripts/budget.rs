@@ -147,6 +147,15 @@ impl Budget {
         loaded
     }
 
+    /// Runs a wait, whose time is not that of the scripts.
+    pub(crate) fn excluding<R>(&self, wait: impl FnOnce() -> R) -> R {
+        let (before, result) = (pulse::now(), wait());
+        let waited = pulse::now().saturating_sub(before);
+        self.began.update(|began| began.map(|began| began + waited));
+        self.looked_at.update(|at| at + waited);
+        result
+    }
+
     /// Counts work.
     #[inline]
     pub(super) fn spend(&self, units: u64) -> Result<(), Stopped> {

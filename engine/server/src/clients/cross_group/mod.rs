@@ -126,6 +126,7 @@ impl CrossGroup {
             settings.shard,
             settings.boot,
         ));
+        coordinator.fetches_ahead = settings.fetches_ahead;
         coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
@@ -386,8 +387,8 @@ impl Clients {
         let (CrossGroup { running, has_more, coordinator, .. }, metrics) =
             (&mut self.cross_group, self.connections.metrics());
         running.retain(|number, Running { link, work }| {
-            let is_due =
-                |work: &mut Work| *number >= first && (matches!(work, Work::Paused(_)) || link.is_due.take());
+            let is_working = |work: &Work| matches!(work, Work::Paused(_)) && !link.is_blocked.get();
+            let is_due = |work: &mut Work| *number >= first && (is_working(work) || link.is_due.take());
             let mut task = match work.take_if(is_due) {
                 None => return true,
                 Some(Work::Paused(task)) => task,
@@ -397,7 +398,7 @@ impl Clients {
                 None => Some(Work::Paused(task)),
                 Some(rest) => rest.map(Work::Waiting),
             };
-            *has_more |= matches!(work, Some(Work::Paused(_))) || link.is_due.get();
+            *has_more |= work.as_ref().is_some_and(is_working) || link.is_due.get();
             let ended = match link.sponsor {
                 Sponsor::Clients => &metrics.transactions_total,
                 Sponsor::Cluster => &metrics.transactions_recovered_total,

@@ -107,8 +107,11 @@ pub(crate) struct FakeCluster {
     pub groups: Vec<Kv>,
     pub closed: bool,
     pub coordinator: Option<Rc<Coordinator>>,
-    /// The next Release finds that its grant has ended.
-    pub loses_next_release: bool,
+    pub mishap: Option<super::spanning::Mishap>,
+    /// The time that each step of a transaction takes, the count of the steps, and the bytes of those that are logged.
+    pub round_trip: Duration,
+    pub steps: usize,
+    pub logged_bytes: usize,
 }
 
 impl FakeCluster {
@@ -117,7 +120,17 @@ impl FakeCluster {
         let address = "127.0.0.1:50000".parse().unwrap();
         let session = Session::new(5, address, "127.0.0.1:6100".parse().unwrap(), view.unix_time());
         let groups = view.map.all().map(|group| Kv::new(view.map.slots(group))).collect();
-        Self { view, session, groups, closed: false, coordinator: None, loses_next_release: false }
+        Self {
+            view,
+            session,
+            groups,
+            closed: false,
+            coordinator: None,
+            mishap: None,
+            round_trip: Duration::ZERO,
+            steps: 0,
+            logged_bytes: 0,
+        }
     }
 
     /// The same cluster at a feature level.

@@ -6,6 +6,7 @@ pub(crate) mod fixture;
 mod large;
 mod limits;
 mod spanning;
+mod spanning_costs;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -7,11 +7,34 @@ use raft::{GroupId, Term, Time};
 use redis::cross_group::{ACROSS, Claim, Step, StepAction, TransactionId, answers, lock_number};
 use redis::{Asked, Command, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
 use runtime::SocketId;
+use runtime::pulse::{self, Pulse};
 
 use super::fixture::{FakeCluster, carry_out};
 use crate::transactions::{Company, Coordinator, Item, Link, Output, Transaction};
 use node::app::{App, Arrival, Locks, Passage};
 use node::request::{Kind, Outcome, Purpose, Sponsor, Ticket};
+
+/// What goes wrong in the next transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mishap {
+    /// Its script is killed, and its Release finds that the grant has ended.
+    KillAndLostRelease,
+    LostRelease,
+    /// The same befalls the Lock behind this many others.
+    LostLock(u32),
+}
+
+impl Mishap {
+    fn strikes(&mut self, step: &[u8]) -> bool {
+        match (self, Step::decode(step).unwrap().action) {
+            (Mishap::KillAndLostRelease | Mishap::LostRelease, StepAction::Release { .. }) => true,
+            (Mishap::LostLock(left), StepAction::Lock { .. }) => {
+                std::mem::replace(left, left.saturating_sub(1)) == 0
+            }
+            _ => false,
+        }
+    }
+}
 
 impl FakeCluster {
     /// A cluster in which a transaction carries every request that it can.
@@ -67,16 +90,29 @@ impl FakeCluster {
         let shard = self.coordinator.clone().unwrap();
         shard.tuning.set(self.groups[0].tuning);
         let link = Link::new(&shard, 1, TransactionId::default(), Sponsor::Clients);
-        let mut transaction = Some(Transaction::of(Rc::clone(&link), items, Duration::from_secs(1)));
-        let may_retry = self.loses_next_release;
-        while let Some(running) = transaction {
-            transaction = running.advance();
+        let transaction = Transaction::of(Rc::clone(&link), items, Duration::from_secs(1));
+        let pulse = Pulse::new(|| pulse::duration_of(pulse::counted(), pulse::UNIT), pulse::UNITS_PER_LOOK);
+        let (may_retry, is_killed) = (self.mishap.is_some(), self.mishap == Some(Mishap::KillAndLostRelease));
+        let advance = |transaction: Transaction| {
+            pulse.task(move || {
+                is_killed.then(pulse::kill_next);
+                transaction.advance()
+            })
+        };
+        let mut task = Some(advance(transaction));
+        while let Some(mut running) = task {
+            pulse.begin_turn();
+            task = match running.resume() {
+                None => Some(running),
+                Some(rest) => rest.map(advance),
+            };
             for output in shard.outputs.take() {
                 match output {
                     Output::Step(ticket, kind, _, bytes) => {
-                        let is_release =
-                            matches!(Step::decode(&bytes).unwrap().action, StepAction::Release { .. });
-                        let is_lost = is_release && std::mem::take(&mut self.loses_next_release);
+                        let is_lost = self.mishap.take_if(|mishap| mishap.strikes(&bytes)).is_some();
+                        self.steps += 1;
+                        self.logged_bytes += if kind == Kind::Write { bytes.len() } else { 0 };
+                        shard.now.update(|now| now + self.round_trip);
                         let answer = self.lead(ticket.group, kind, bytes);
                         link.hear(
                             ticket,
@@ -113,7 +149,7 @@ impl FakeCluster {
         answer
     }
 
-    fn eval(&mut self, script: &str) -> String {
+    pub(super) fn eval(&mut self, script: &str) -> String {
         String::from_utf8(self.run(&[b"EVAL", script.as_bytes(), b"0"])).unwrap()
     }
 
@@ -173,27 +209,13 @@ fn a_function_is_loaded_into_all_groups_or_none() {
 }
 
 #[test]
-fn a_script_on_a_wrong_guess_ends_and_a_chain_of_keys_has_a_limit() {
-    let mut cluster = FakeCluster::spanning(16);
-    cluster.eval("for n = 1, 700 do redis.call('set', n, n + 1) end");
-    assert_eq!(cluster.eval("while not redis.call('get', 1) do end return 5"), ":5\r\n");
-    let follow = |from| {
-        format!("local at = {from} while at do at = redis.call('getdel', at) end return redis.call('dbsize')")
-    };
-    assert_eq!(cluster.eval(&follow(651)), ":650\r\n");
-    assert!(cluster.eval(&follow(1)).contains("give its keys one hash tag; nothing was changed"));
-    assert_eq!(cluster.line("DBSIZE"), ":650\r\n");
-}
-
-#[test]
 fn a_killed_script_does_not_run_in_the_next_attempt() {
     let mut cluster = FakeCluster::spanning(2);
-    cluster.loses_next_release = true;
-    runtime::pulse::kill_next();
+    cluster.mishap = Some(Mishap::KillAndLostRelease);
     let script = b"for n = 1, 100000 do end return redis.call('mset', 'a', 1, 'b', 1)";
     let reply = cluster.run(&[b"EVAL", script, b"2", b"a", b"b"]);
     assert_eq!(String::from_utf8(reply).unwrap(), format!("-{}\r\n", redis::KILLED));
-    assert!(!cluster.loses_next_release);
+    assert!(cluster.mishap.is_none());
     assert_eq!(cluster.line("DBSIZE"), ":0\r\n");
 }
 
@@ -204,28 +226,6 @@ fn a_kill_within_a_multi_finds_no_script() {
         let [.., reply] = ["MULTI", "SCRIPT KILL", "FUNCTION KILL", "EXEC"].map(|line| cluster.line(line));
         assert_eq!(reply.matches("-NOTBUSY").count(), 2, "{reply}");
     }
-}
-
-#[test]
-fn a_script_that_fails_at_nil_takes_few_passes() {
-    let mut cluster = FakeCluster::spanning(16);
-    cluster.eval("for n = 1, 3000 do redis.call('set', n, cjson.encode({price = n})) end");
-    let sum = "local sum = 0 for n = 1, 3000 do sum = sum + cjson.decode(redis.call('get', n)).price end return sum";
-    assert_eq!(cluster.eval(sum), ":4501500\r\n");
-}
-
-#[test]
-fn a_request_that_borrows_too_much_or_runs_too_long_changes_nothing() {
-    let mut cluster = FakeCluster::spanning(16);
-    cluster.eval("for n = 1, 150 do redis.call('mset', n, n + 1, 'long' .. n, ('x'):rep(30000)) end");
-    cluster.groups[0].tuning.limits = redis::Limits { reply_bytes: 1 << 20, memory_bytes: 2 << 20 };
-    let reply = cluster.eval("redis.call('del', 1) for n = 1, 150 do redis.call('get', 'long' .. n) end");
-    assert!(reply.contains("reads more than 2 MiB"), "{reply}");
-    cluster.groups[0].tuning.settings.script_ms = 500;
-    let reply =
-        cluster.eval("for _ = 1, 1e7 do end local at = 1 while at do at = redis.call('getdel', at) end");
-    assert!(reply.contains("busy-reply-threshold"), "{reply}");
-    assert_eq!(cluster.line("DBSIZE"), ":300\r\n");
 }
 
 #[test]

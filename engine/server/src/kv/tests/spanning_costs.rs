@@ -1,0 +1,186 @@
+//! Scripts and commands over groups cost what they use, and an attempt that does not count leaves nothing behind.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use redis::Redirect;
+use runtime::pulse;
+
+use super::fixture::FakeCluster;
+use super::spanning::Mishap;
+
+fn groups(count: u16) -> FakeCluster {
+    FakeCluster::spanning(count).at_level(4)
+}
+
+/// The reply to a script, and the units of work of all groups and the coordinator.
+fn measured(cluster: &mut FakeCluster, script: &str) -> (String, u64) {
+    let before = pulse::counted();
+    cluster.steps = 0;
+    (cluster.eval(script), pulse::counted() - before)
+}
+
+fn chain(links: u32) -> FakeCluster {
+    let mut cluster = groups(16);
+    cluster.eval(&format!("for n = 1, {links} do redis.call('set', n, n + 1) end"));
+    cluster
+}
+
+const CUT_CHAIN: &str =
+    "local at, count = 1, -1 while at do at, count = redis.call('getdel', at), count + 1 end return count";
+
+#[test]
+fn a_chain_of_keys_costs_no_more_for_each_key_when_it_is_ten_times_as_long() {
+    let [short, long] = [1000, 10_000].map(|links| {
+        let mut cluster = chain(links);
+        let (reply, units) = measured(&mut cluster, CUT_CHAIN);
+        assert_eq!((reply, cluster.line("DBSIZE")), (format!(":{links}\r\n"), ":0\r\n".to_owned()));
+        units
+    });
+    assert!(long < 12 * short, "{short} {long}");
+}
+
+#[test]
+fn a_script_on_a_wrong_guess_ends() {
+    assert_eq!(chain(1).eval("while not redis.call('get', 1) do end return 5"), ":5\r\n");
+}
+
+#[test]
+fn independent_keys_take_few_fetches_even_if_the_script_fails_at_nil() {
+    let [few, many] = [2000, 20_000].map(|jobs| {
+        let mut cluster = groups(2);
+        cluster
+            .eval(&format!("for n = 1, {jobs} do redis.call('hset', n, 'opts', '{{\"p\":1}}', 'ts', 2) end"));
+        let each = "cjson.decode(redis.call('hget', n, 'opts')).p + redis.call('hget', n, 'ts')";
+        let script = format!("local sum = 0 for n = 1, {jobs} do sum = sum + {each} end return sum");
+        let (reply, units) = measured(&mut cluster, &script);
+        assert_eq!(reply, format!(":{}\r\n", 3 * jobs));
+        assert!(cluster.steps < 20, "{}", cluster.steps);
+        units
+    });
+    assert!(many < 12 * few, "{few} {many}");
+}
+
+#[test]
+fn a_long_script_runs_twice_and_waits_for_parts_walks_and_counts_as_for_keys() {
+    let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(4), groups(4));
+    let fill = "for n = 1, 5000 do redis.call('hset', 'h', n, n * 7 % 5000 + 1) redis.call('zadd', 'z', n, n) end \
+        for n = 1, 40 do redis.call('set', 'k' .. n, n) end";
+    let work = "for _ = 1, 1e7 do end redis.call('mget', 'a', 'b', 'c', 'd')";
+    let calls = "local at = 1 for _ = 1, 60 do at = redis.call('hget', 'h', at) redis.call('zrem', 'z', at) end \
+        redis.call('set', 'k0', at) redis.call('del', 'k3') \
+        return {at, #redis.call('zrange', 'z', 0, -1), #redis.call('hgetall', 'h'), redis.call('keys', 'k[0-4]')}";
+    assert_eq!(one.eval(fill), many.eval(fill));
+    let (reply, units) = measured(&mut many, &format!("{work} {calls}"));
+    let (expected, units_in_one) = measured(&mut one, &format!("{work} {calls}"));
+    assert_eq!(reply, expected);
+    assert!(units < 5 * units_in_one / 2, "{units} {units_in_one}");
+    let counting =
+        format!("{work} redis.call('set', 'k5', 1) redis.call('get', 'k6') return redis.call('dbsize')");
+    assert_eq!(one.eval(&counting), many.eval(&counting));
+}
+
+#[test]
+fn a_script_that_loses_its_locks_while_it_waits_takes_effect_once() {
+    let mut cluster = chain(600);
+    cluster.mishap = Some(Mishap::LostLock(500));
+    let script = CUT_CHAIN.replace("return count", "return redis.call('incrby', 'sum', count)");
+    assert_eq!(cluster.eval(&script), ":600\r\n");
+    assert!(cluster.mishap.is_none());
+    assert_eq!(cluster.line("DBSIZE"), ":1\r\n");
+}
+
+#[test]
+fn a_request_that_borrows_too_much_or_waits_too_long_changes_nothing() {
+    let mut cluster = chain(600);
+    cluster.eval("for n = 1, 150 do redis.call('set', 'long' .. n, ('x'):rep(30000)) end");
+    cluster.groups[0].tuning.limits = redis::Limits { reply_bytes: 1 << 20, memory_bytes: 2 << 20 };
+    let reply = cluster.eval("redis.call('del', 1) for n = 1, 150 do redis.call('get', 'long' .. n) end");
+    assert!(reply.contains("reads more than 2 MiB"), "{reply}");
+    cluster.round_trip = Duration::from_millis(60);
+    let reply = cluster.eval(CUT_CHAIN);
+    assert!(reply.contains("has waited for its keys for 30 s"), "{reply}");
+    assert_eq!(cluster.line("DBSIZE"), ":750\r\n");
+    cluster.groups[0].tuning.settings.script_ms = 10_000;
+    assert_eq!(cluster.eval(CUT_CHAIN), ":600\r\n");
+}
+
+#[test]
+fn the_variables_of_a_function_keep_only_what_has_taken_effect() {
+    let mut cluster = groups(2);
+    let code = b"#!lua name=lib\nlocal calls = 0 \
+        redis.register_function('count', function(keys) redis.call('get', keys[1]) calls = calls + 1 return calls end)";
+    cluster.run(&[b"FUNCTION", b"LOAD", code]);
+    assert_eq!([(); 2].map(|()| cluster.line("FCALL count 1 a")), [":1\r\n", ":2\r\n"]);
+    cluster.mishap = Some(Mishap::LostRelease);
+    assert_eq!(cluster.line("FCALL count 1 a"), ":1\r\n", "the lost attempt has reset it");
+    let lines = ["MULTI", "FCALL count 1 a", "EVAL return(redis.call('get','other')) 0", "EXEC"];
+    let [.., replies] = lines.map(|line| cluster.line(line));
+    assert_eq!(replies, "*2\r\n:1\r\n$-1\r\n", "so has the pass in which a later script missed its key");
+}
+
+#[test]
+fn a_pattern_is_matched_where_the_keys_are() {
+    let mut cluster = groups(2);
+    cluster.eval("for n = 1, 150000 do redis.call('set', n % 1000 == 0 and 'cache:' .. n or n, 1) end");
+    let before = pulse::counted();
+    assert!(cluster.line("KEYS cache:*").starts_with("*150\r\n"));
+    let plain = pulse::counted() - before;
+    let scan = "local cursor, count, found = '0', 0 repeat cursor, found = unpack(redis.call('scan', cursor, 'match', \
+        'cache:*', 'count', 1000)) count = count + #found until cursor == '0' return count";
+    for script in ["return #redis.call('keys', 'cache:*')", scan] {
+        let (reply, units) = measured(&mut cluster, script);
+        assert_eq!(reply, ":150\r\n");
+        assert!(units < 3 * plain / 2, "{units} {plain}");
+    }
+    let (_, units) = measured(&mut cluster, "return redis.call('scan', 0, 'match', 'cache:*', 'count', 100)");
+    assert!(units < plain / 100, "one call walks as far as its count says: {units} {plain}");
+}
+
+#[test]
+fn a_scan_for_a_pattern_finds_each_key_once_and_sees_its_own_writes() {
+    let mut cluster = groups(5);
+    cluster.eval("for n = 1, 3000 do redis.call('set', n, 1) end");
+    let expected = BTreeSet::from_iter((2..=3001).map(|n| n.to_string()).filter(|key| key.ends_with('1')));
+    for count in [1, 2, 10, 1500, 100_000] {
+        let script = format!(
+            "redis.call('del', 1) redis.call('mset', 3001, 1, 3002, 1) local cursor, all, found = '0', {{}} \
+            repeat cursor, found = unpack(redis.call('scan', cursor, 'match', '*1', 'count', {count})) \
+            for _, key in ipairs(found) do all[#all + 1] = key end until cursor == '0' \
+            redis.call('set', 1, 1) redis.call('del', 3001, 3002) table.sort(all) return table.concat(all, ' ')"
+        );
+        let reply = cluster.eval(&script);
+        assert!(reply.lines().nth(1).unwrap().split(' ').eq(&expected), "{count}");
+    }
+}
+
+#[test]
+fn a_small_change_of_a_long_value_is_a_short_entry() {
+    let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(4), groups(2));
+    let fill = "redis.call('set', 'page', ('x'):rep(1000000)) redis.call('setbit', 'bits', 500000, 1) \
+        for n = 1, 100 do redis.call('hset', 'hash', n, ('v'):rep(40)) end";
+    assert_eq!(one.eval(fill), many.eval(fill));
+    let scripts = [
+        "redis.call('expire', 'page', 1000)",
+        "redis.call('setbit', 'bits', 7, 1) redis.call('setbit', 'bits', 499000, 1)",
+        "redis.call('append', 'bits', 'tail') redis.call('setrange', 'bits', 500, 'middle')",
+        "redis.call('hset', 'hash', 50, 'short')",
+        "redis.call('persist', 'page') redis.call('hdel', 'hash', 3)",
+    ];
+    for script in scripts {
+        many.logged_bytes = 0;
+        assert_eq!(one.eval(script), many.eval(script));
+        assert!(many.logged_bytes < 400, "{script}: {}", many.logged_bytes);
+        for line in ["DIGEST page", "DIGEST bits", "HGETALL hash", "TTL page"] {
+            assert_eq!(one.line(line), many.line(line), "{script}");
+        }
+    }
+    for line in ["MULTI", "SWAPDB 0 1", "SELECT 1", "APPEND bits more", "EXEC", "DIGEST bits"] {
+        assert_eq!(one.line(line), many.line(line));
+    }
+    let mut older = FakeCluster::spanning(2);
+    older.eval(fill);
+    older.logged_bytes = 0;
+    older.eval(scripts[0]);
+    assert!(older.logged_bytes > 1_000_000, "nodes of level 3 know no patch");
+}
