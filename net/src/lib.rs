@@ -14,6 +14,7 @@
 //! - [`level`]: what the nodes of a cluster may write while releases change.
 //! - [`link`]: one connection to one shard of a peer: dialling, back-off, greeting, silence.
 //! - [`slot`]: which group has a key, and how a client is led there.
+//! - [`steps`]: what the coordinator of a transaction sends to its groups, written as a [`pack`].
 //! - [`password`]: the digests that nodes keep and exchange.
 //!
 //! The bytes of frames and handshakes are written down in `net/FORMAT.md`.
@@ -23,10 +24,12 @@ pub mod frame;
 pub mod handshake;
 pub mod level;
 pub mod link;
+pub mod pack;
 pub mod password;
 pub mod ranges;
 pub mod resp;
 pub mod slot;
+pub mod steps;
 mod wire;
 
 // The formats are little-endian and read in place.

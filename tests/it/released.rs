@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use redis::cross_group::{Step, StepAction};
+use net::steps::{Step, StepAction};
 use ringraft::Level;
 use ringraft_tests::released::{Archive, Contents, FIRST, SECOND, THIRD};
 use ringraft_tests::steps;

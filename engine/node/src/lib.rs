@@ -31,6 +31,10 @@ pub mod address_book;
 
 pub mod request;
 
+pub mod transactions;
+
+pub mod moves;
+
 pub mod metrics;
 
 pub mod directory;

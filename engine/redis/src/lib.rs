@@ -109,7 +109,7 @@ pub mod rdb {
 
 /// Transactions over several groups: their steps, and the keys that they borrow.
 pub mod cross_group {
-    pub use crate::entry::{claim::*, step::*};
+    pub use crate::entry::claim::lock_number;
     pub use crate::exec::scripts::time_ms as script_time_ms;
     pub use crate::exec::{borrowing::*, deciding::Reach};
     pub use crate::front::replanning::{Anew, plan_anew, script_for};

@@ -83,8 +83,7 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 /// RINGRAFT MOMENT. It names no entries where no transactions span the groups.
 fn moment<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if ask.view.spans_groups()
-        || !ask.view.ranges().has_several()
-            && redis::cross_group::CROSS_GROUP.allowed_at(ask.view.level()).is_ok()
+        || !ask.view.ranges().has_several() && net::steps::CROSS_GROUP.allowed_at(ask.view.level()).is_ok()
     {
         return Plan::Cut;
     }

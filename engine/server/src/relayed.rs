@@ -1,10 +1,10 @@
 //! The bytes in which notices reach the nodes without a replica. Each is a [pack](redis::pack) that begins with its kind.
 
 use net::level::{Feature, Level};
+use net::steps::TransactionId;
 use node::app::{Addressee, Fed, Writer};
 use raft::NodeId;
 use redis::StoredScripts;
-use redis::cross_group::TransactionId;
 use redis::notice::{Event, Notice, Place};
 use redis::pack::{self, Pack};
 use redis::waiting::{Home, News, Waiter};

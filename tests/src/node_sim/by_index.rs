@@ -8,7 +8,6 @@
 use std::collections::HashMap;
 
 use redis::Dialect;
-use redis::cross_group::Claim;
 use ringraft::kv::{Call, Command, Condition, List, SlotMap, codec, key_slot};
 use testkit::client::read_reply;
 
@@ -42,7 +41,7 @@ impl World {
 
 /// Whether a transaction has borrowed a key in this life.
 pub(super) fn is_borrowed(key: &[u8]) -> bool {
-    let claim = Claim::of(&Command::Get { key }).expect("a read takes its lock");
+    let claim = Command::Get { key }.claim().expect("a read takes its lock");
     ledger(|ledger| claim.numbers.iter().any(|number| ledger.borrowed.contains(number)))
 }
 

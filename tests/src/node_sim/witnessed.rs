@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-use redis::cross_group::{Claim, Step, StepAction};
+use net::steps::{Claim, Step, StepAction};
 use redis::pack::Pack;
 use ringraft::{
     CheckEntry, EntryId, Frozen, GroupId, Index, IsDeleted, Progress, RestoreError, SaveSink, Saved, Term,

@@ -199,7 +199,7 @@ pub(super) fn open_target(
     let before = count_keys(targets)?;
     check_keys(before, into_existing)?;
     let level = settled_level(targets)?;
-    let hold = (level >= redis::cross_group::CROSS_GROUP.needs).then(|| Hold::take(targets));
+    let hold = (level >= net::steps::CROSS_GROUP.needs).then(|| Hold::take(targets));
     if group::await_rest(targets)?.groups.len() == 1
         && before == 0
         && hold.is_some()
@@ -211,7 +211,7 @@ pub(super) fn open_target(
     let map = layout.ranges().ok_or_else(|| Failure::failed("the target has no groups of keys"))?;
     let mut modes =
         targets.iter().flat_map(|target| is_cluster(&mut Client::connect(*target, ANSWER_TIMEOUT)?));
-    let spans_groups = level >= redis::cross_group::CROSS_GROUP.needs && modes.next() == Some(false);
+    let spans_groups = level >= net::steps::CROSS_GROUP.needs && modes.next() == Some(false);
     Ok((Target { map, table_version: layout.table.version, keys: before, level, spans_groups }, hold))
 }
 

@@ -31,6 +31,9 @@ pub trait Locks {
 
     /// Ends the locks of silent coordinators, and finds the transactions to recover. It is called ten times a second.
     fn review(&self, leads: bool) -> LockCounts;
+
+    /// Asserts the invariants of the locks and of the prepared transactions. The simulator calls it between turns.
+    fn check(&self);
 }
 
 /// What follows from a step that has been led.

@@ -11,7 +11,6 @@ use crate::base::dialect::Dialect;
 use crate::base::slot::key_slot;
 use crate::entry::codec::{encode_batch, encode_exec};
 use crate::entry::command::{Call, Command, List};
-use crate::entry::step::ACROSS;
 use crate::exec::work::check_at;
 use crate::front::gather::{Answered, Gather, Picked};
 use crate::front::plan::{Ask, Asked, CALLS, CROSSED, Plan, Request, Way, check_rights, plan, refuse};
@@ -19,6 +18,7 @@ use crate::front::session::Session;
 use crate::front::table::{Front, InMulti, Row, find};
 use crate::front::transaction::{Transaction, Watch, owners};
 use crate::spec::{Flag, Keys, Mark};
+use net::steps::ACROSS;
 
 const fn row(name: &'static str, arity: i8, front: Front) -> Row {
     Row::new(name, arity, front)

@@ -4,5 +4,4 @@ pub(crate) mod claim;
 pub mod codec;
 pub mod command;
 pub(crate) mod stage;
-pub(crate) mod step;
 pub(crate) mod wait;

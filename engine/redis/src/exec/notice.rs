@@ -2,9 +2,9 @@
 
 use crate::base::limits::Limits;
 use crate::data::scripts::StoredScripts;
-use crate::entry::step::TransactionId;
 use crate::entry::wait::Waiter;
 use crate::exec::waiting::News;
+use net::steps::TransactionId;
 
 /// Something that clients of this node may want to know.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,6 @@ use crate::base::limits::{KEY_BYTES_MAX, LONG_STRINGS};
 use crate::base::slot::key_slot;
 use crate::entry::codec;
 use crate::entry::command::{Call, Command, List};
-use crate::entry::step::ACROSS;
 use crate::exec::broadcast::Broadcast;
 use crate::exec::users::{Denial, Denied};
 use crate::exec::waiting::Blocked;
@@ -29,6 +28,7 @@ use crate::front::table::{self, Row};
 use crate::front::transaction;
 use crate::front::view::{ClusterView, Leader, Redirect, moved};
 use crate::spec::{Flag, Mark};
+use net::steps::ACROSS;
 
 /// What must be done for a request.
 #[derive(Debug)]

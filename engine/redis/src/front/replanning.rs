@@ -11,9 +11,9 @@ use crate::base::sha::name_of;
 use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::data::rdb::REPLAY;
 use crate::entry::command::{Call, Command, List};
-use crate::entry::step::ACROSS;
 use crate::exec::scripts::ScriptTexts;
 use crate::front::table::find;
+use net::steps::ACROSS;
 
 /// What becomes of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -111,7 +111,7 @@ pub trait ClusterView {
     fn has_monitors(&self) -> bool {
         false
     }
-    /// Whether there are several groups, and a plan may name [`ACROSS`](crate::cross_group::ACROSS) as its group.
+    /// Whether there are several groups, and a plan may name [`ACROSS`](net::steps::ACROSS) as its group.
     fn spans_groups(&self) -> bool {
         false
     }

@@ -23,6 +23,7 @@ use node::base::io::{Action, Input};
 use node::request::files::MOMENT_QUESTION;
 use node::request::{Offer, Outcome, ReplyTo, Ticket, offers};
 use node::shard::front::{Front, Host, Protocol, StopAction, StoreRequest};
+use node::transactions::Stale;
 
 /// Redis's protocol, for the settings of a node.
 pub fn protocol() -> Protocol {
@@ -192,7 +193,9 @@ impl Front for Clients {
                 // A retired group has had every commit, and answers no more.
                 let mut groups = groups.clone();
                 groups.retain(|other| !is_committed || !self.connections.table.is_retired(*other));
-                self.cross_group.recover(group, *id, &groups, *is_committed);
+                self.cross_group
+                    .transactions
+                    .recover(group, Stale { id: *id, groups, is_committed: *is_committed });
             }
         }
         self.spread_notices(host, group, notices);

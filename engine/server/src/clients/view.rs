@@ -207,7 +207,7 @@ impl ClusterView for View {
     }
 
     fn spans_groups(&self) -> bool {
-        self.ranges.has_several() && self.is_proxy() && self.level() >= redis::cross_group::CROSS_GROUP.needs
+        self.ranges.has_several() && self.is_proxy() && self.level() >= net::steps::CROSS_GROUP.needs
     }
 
     fn leader(&self, group: GroupId) -> Option<Leader> {

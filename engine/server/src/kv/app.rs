@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use net::steps::{Spared, Step, StepAction};
 use node::app::bundle::Bundle;
 use node::app::rounds::{RoundBundle, Shares};
 use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
-use redis::cross_group::{Reach, Spared, Step, StepAction, look_at_loans};
+use redis::cross_group::{Reach, look_at_loans};
 use redis::notice::{Notice, Tuning};
 use redis::screen::{self, Screen, Size};
 use redis::{Command, Limits};
@@ -36,6 +37,7 @@ use node::app::{
     Stored, Verdict,
 };
 use node::base::level::{BUNDLES, ESTIMATES, Level, SAVED_SIZES};
+use node::transactions::{Guarded, Stale, ledger};
 
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
 const CACHED_KEYS: usize = 2048;
@@ -94,17 +96,17 @@ impl App for Kv {
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {
         match matter {
             Matter::Commands { commands, are_forwarded, may_span, group, term, proposed } => {
-                self.group.locking.borrow_mut().may_span = may_span;
+                self.group.may_span.set(may_span);
                 self.group.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
                 self.decide_commands((unix_ms, are_forwarded), commands)
             }
             Matter::Due(request) => self
                 .due_before(unix_ms, request)
                 .into_iter()
-                .map(|due| Decided::own(self.bounded(due)))
+                .map(|due| Decided::own(self.sparing_locked(due)))
                 .collect(),
             Matter::Expiry(request) => {
-                let time = || Decided::own(self.bounded(self.time_entry(unix_ms)));
+                let time = || Decided::own(self.sparing_locked(self.time_entry(unix_ms)));
                 (self.holds_until_ms(request, unix_ms) <= unix_ms).then(time).into_iter().collect()
             }
             Matter::Handover => {
@@ -218,7 +220,7 @@ impl App for Kv {
     fn note_skip(&mut self, _entry: EntryId, command: &[u8]) {
         // Else the recovery would commit it again.
         if let Some(Step { id, action: StepAction::Commit { .. }, .. }) = Step::decode(command) {
-            self.abort_transaction(id);
+            ledger::abort(self, id);
         }
     }
 
@@ -323,8 +325,8 @@ impl App for Kv {
 
     fn take_events(&mut self) -> Option<Events> {
         self.group.relayed = 0;
-        if !self.group.locking.get_mut().notices.is_empty() {
-            self.notices.append(&mut self.group.locking.get_mut().notices);
+        while let Some(Stale { id, groups, is_committed }) = self.group.participant.get_mut().stale.pop() {
+            self.notices.push(Notice::Stale { id, groups, is_committed });
         }
         self.notices.extend(self.group.decider.get_mut().take_calls().map(Notice::Calls));
         (!self.notices.is_empty()).then(|| Box::new(std::mem::take(&mut self.notices)) as Events)
@@ -550,7 +552,7 @@ impl Kv {
             .map(|entry| self.without_removals(entry))
         {
             Some(command) if self.has_neighbours() => {
-                Decided::Write { command: self.bounded(command), reply, published }
+                Decided::Write { command: self.sparing_locked(command), reply, published }
             }
             Some(command) => Decided::Write { command, reply, published },
             None => Decided::Read { query: Command::Answer { reply: &reply }.to_vec(), published },

@@ -171,9 +171,10 @@ impl Kv {
 
 #[cfg(test)]
 mod tests {
+    use net::steps::{Claim, Spared, Step, StepAction};
     use node::app::App;
     use redis::Command;
-    use redis::cross_group::{Claim, Spared, Step, StepAction, lock_number};
+    use redis::cross_group::lock_number;
 
     use super::*;
     use crate::kv::tests::fixture::FakeCluster;

@@ -16,11 +16,11 @@ use super::counting::Sizes;
 use super::counts::Counts;
 use super::drawing::Counters;
 use super::hash::Position;
-use super::ledger::Ledger;
 use super::moving::Moves;
 use super::pruning::FirstField;
 use super::stages::Stages;
 use node::compat::RestoreError;
+use node::transactions::Ledger;
 
 /// The type byte of the saved databases, at the offset where an entry has its type.
 const DATABASES_TYPE: u8 = 3;

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use redis::cross_group::TransactionId;
+use net::steps::TransactionId;
 use redis::events::Class;
 use redis::notice::Tuning;
 use redis::settings::{Order, Policy};
@@ -10,9 +10,10 @@ use redis::{Command, Keyspace, List, SLOT_COUNT, Usage};
 
 use super::hash::Position;
 use super::machine::Kv;
-use super::moving::steps::{FINER_STEPS, Move};
+use super::moving::steps::Aside;
 use super::sampling::Sampling;
 use super::usage::Usages;
+use node::moves::steps::FINER_STEPS;
 
 /// One eviction removes up to this many keys, plus two per write that no eviction has made up for, to keep up with any load.
 const KEYS_MIN: u64 = 512;
@@ -198,7 +199,7 @@ impl Kv {
         FINER_STEPS.allowed_at(self.tuning.level).ok()?;
         let (records, mut query) =
             (self.eviction.usages(|usages| usages.hottest(self.slots().len(), &self.tuning))?, None);
-        Move::Usages(&records).as_step(TransactionId::default(), |step| query = Some(step.to_vec()));
+        Aside::Usages(&records).as_step(TransactionId::default(), |step| query = Some(step.to_vec()));
         query
     }
 

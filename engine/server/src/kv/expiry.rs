@@ -3,7 +3,8 @@
 use std::num::NonZeroU64;
 use std::ops::{Bound, Range};
 
-use redis::cross_group::{Spared, lock_number};
+use net::steps::Spared;
+use redis::cross_group::lock_number;
 use redis::{Command, Type, Value};
 
 use super::counting::Weight;

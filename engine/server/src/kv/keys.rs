@@ -290,7 +290,7 @@ impl Keyspace for Kv {
         if !has_others {
             self.void_move();
         }
-        if !has_others && !self.databases.ledger.keeps_parts {
+        if !has_others && !self.group.keeps_parts {
             return self.clear_all();
         }
         for db in db.map_or(0..redis::DATABASES, |db| db..db + 1) {

@@ -1,13 +1,12 @@
 //! A group's answers to the steps that only read.
 
-use redis::cross_group::answers::{NEVER, YES};
-use redis::cross_group::{Grant, Lender, Need, Step, StepAction, lend};
+use net::steps::{Grant, Step, StepAction};
+use redis::cross_group::{Lender, Need, lend};
 use redis::pack::Pack;
 use redis::waiting::Queues;
 use smallvec::SmallVec;
 
 use super::machine::Kv;
-use super::moving::steps::Move;
 use node::app::App;
 
 /// The other groups of a transaction rarely answer later than this.
@@ -28,13 +27,8 @@ impl Kv {
                 self.limits.set(self.tuning.limits);
                 lend(self, needs, time_ms, out);
             }
-            StepAction::Move { bytes, .. } => match Move::decode(bytes) {
-                Some(asked) => self.answer_move(step.id, step.time_ms, &asked, out),
-                None => out.extend_from_slice(NEVER),
-            },
-            StepAction::Release { .. } => out.extend_from_slice(YES),
-            StepAction::Inquire => out.extend_from_slice(self.databases.ledger.state_of(step.id)),
-            _ => out.extend_from_slice(NEVER),
+            StepAction::Move { bytes, .. } => self.answer_move(step.id, step.time_ms, bytes, out),
+            _ => out.extend_from_slice(self.databases.ledger.answer(step)),
         }
     }
 }

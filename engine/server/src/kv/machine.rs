@@ -8,7 +8,6 @@ use super::drawing::Drawing;
 use super::eviction::Eviction;
 use super::expiry::Freeing;
 use super::function_counts::FunctionCounts;
-use super::locks::Locking;
 use super::moving::Export;
 use super::parts::Sweep;
 use super::recent_keys::RecentKeys;
@@ -17,6 +16,7 @@ use super::time_entries::{LastRemoval, NextEntry};
 use super::watches::Watches;
 use net::resp::reply;
 use node::app::bundle::Bundle;
+use node::transactions::Participant;
 use redis::notice::{Notice, Tuning};
 use redis::{Command, Decider, DecodeError, Limits};
 use snapshot::Store;
@@ -64,19 +64,23 @@ pub(super) struct OfGroup {
     pub(super) freeing: Option<Freeing>,
     pub(super) watches: RefCell<Watches>,
     /// The watches of the keys that have come ahead of their slots, with the id of their step and the shift of their deadlines.
-    pub(super) arriving_watches: RefCell<Option<(redis::cross_group::TransactionId, Vec<u8>, i64)>>,
+    pub(super) arriving_watches: RefCell<Option<(net::steps::TransactionId, Vec<u8>, i64)>>,
     /// The cleanup of the parts of deleted values, if any may be left.
     pub(super) sweep: Option<Sweep>,
     /// How many of them the guests of the group have been given.
     pub(super) relayed: usize,
     pub(super) decider: RefCell<Decider>,
-    pub(super) locking: RefCell<Locking>,
+    pub(super) participant: RefCell<Participant>,
+    /// The scripts that are being decided may become transactions.
+    pub(super) may_span: Cell<bool>,
+    /// The running Commit has pieces, so a FLUSHALL in it must leave the parts of the store.
+    pub(super) keeps_parts: bool,
     /// What it has still to send of the slots that it gives away.
     pub(super) export: RefCell<Option<Box<Export>>>,
     /// The memory for flushed keys that it was made with.
     pub(super) saved_bytes_max: u64,
     /// The expired keys that the present entry leaves.
-    pub(super) spared: Option<redis::cross_group::Spared>,
+    pub(super) spared: Option<net::steps::Spared>,
     pub(super) last_removal: LastRemoval,
     pub(super) cold_expiry: Cell<ColdExpiry>,
     /// How long its leader has waited for the blocks of hashes to prune.
@@ -175,7 +179,7 @@ impl Kv {
             Ok(command) => self.run(&command, &mut Vec::new()),
             Err(_) => match Bundle::logged(entry) {
                 Some(bundle) => self.replay_bundle((entry, bundle)),
-                None => self.run_step(&redis::cross_group::Step::decode(entry)?, &mut Vec::new()),
+                None => self.run_step(&net::steps::Step::decode(entry)?, &mut Vec::new()),
             },
         };
         is_known.then(|| std::mem::take(&mut self.notices))

@@ -7,7 +7,7 @@
 use std::num::NonZeroU64;
 use std::ops::Bound;
 
-use redis::cross_group::Spared;
+use net::steps::Spared;
 use redis::{Command, List, PRUNED_MAX};
 
 use super::hash::Position;

@@ -1,7 +1,7 @@
 //! The commands that a full disk still takes: those that Redis takes at `maxmemory`.
 
+use net::steps::{Claim, Step, StepAction};
 use node::app::RoomFor;
-use redis::cross_group::{Claim, Step, StepAction};
 use redis::pack::Pack;
 use redis::stages::StageAction;
 use redis::table::{Flag, by_number};
@@ -84,10 +84,8 @@ mod tests {
     fn the_last_room_takes_flushall_and_the_time_but_no_deletion() {
         let commands = [Command::Flush, Command::Time { ms: 1 }, Command::GetDel { key: b"k" }];
         let bounded_fits = |command: &Command<'_>| {
-            let action = StepAction::Bounded {
-                spared: redis::cross_group::Spared::After(1),
-                command: &command.to_vec(),
-            };
+            let action =
+                StepAction::Bounded { spared: net::steps::Spared::After(1), command: &command.to_vec() };
             step_fits(RoomFor::Clearing, &Step::new(Default::default(), action))
         };
         assert!(

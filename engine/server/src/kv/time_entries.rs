@@ -169,6 +169,7 @@ impl Kv {
 #[cfg(test)]
 mod tests {
     use node::app::{App, Matter, Removals};
+    use node::transactions::Guarded;
     use redis::List;
 
     use super::*;
@@ -263,7 +264,7 @@ mod tests {
         let (kv, request) = (&mut cluster.groups[0], Command::Get { key: b"absent" }.to_vec());
         kv.replay(raft::Index(1), &kv.choose_removal(ms).unwrap()).unwrap();
         kv.statistics.deadlines += 40_000;
-        kv.group.spared = Some(redis::cross_group::Spared::After(ms - KEYS));
+        kv.group.spared = Some(net::steps::Spared::After(ms - KEYS));
         let (later_ms, len) = (ms + OVERDUE_MS, kv.len());
         kv.replay(raft::Index(2), &kv.choose_overdue_removal(&request, later_ms).unwrap()).unwrap();
         assert_eq!((kv.len(), kv.status(None).removals), (len, Removals::Routine));
@@ -288,8 +289,8 @@ mod tests {
         let (mut cluster, ms) = expiring(0);
         let (kv, keys) = (&mut cluster.groups[0], || List::slice(&[]));
         let entries = [
-            kv.bounded(Command::Evict { ms, is_volatile: false, keys: keys() }.to_vec()),
-            kv.bounded(Command::Prune { ms, keys: keys() }.to_vec()),
+            kv.sparing_locked(Command::Evict { ms, is_volatile: false, keys: keys() }.to_vec()),
+            kv.sparing_locked(Command::Prune { ms, keys: keys() }.to_vec()),
             kv.without_removals(Command::Time { ms }.to_vec()),
         ];
         for entry in entries {

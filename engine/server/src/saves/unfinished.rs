@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use net::steps::{Step, StepAction, TransactionId, decode_groups};
 use node::app::HEAD_KEY;
 use node::backup::BackupError;
 use node::backup::source::{Source, SourceGroup, entries};
+use node::transactions::ledger::State;
 use raft::{EntryKind, GroupId};
-use redis::cross_group::{Step, StepAction, TransactionId, decode_groups};
 
 use super::each_entry;
-use crate::kv::ledger::{State, saved_ledger};
+use crate::kv::ledger::saved_ledger;
 
 /// The prepared transactions of a group, each with all of its groups.
 type Prepared = BTreeMap<TransactionId, Vec<GroupId>>;
@@ -42,7 +43,7 @@ fn prepared_in(
         Err(None)
     });
     walked.or_else(|error| error.map_or(Ok(()), Err))?;
-    for (id, record) in ledger.unwrap_or_default().records {
+    for (&id, record) in ledger.unwrap_or_default().records() {
         prepared.extend((record.state == State::Prepared).then(|| (id, decode_groups(&record.groups))));
         committed.extend((record.state == State::Committed).then_some(id));
     }
@@ -60,7 +61,7 @@ fn prepared_in(
     // A group may have refused a Prepare that its log has.
     if !prepared.is_empty() && !group.log.is_empty() {
         let ledger = saved_ledger(&super::replayed::Replayed::of(group)?.head()).unwrap_or_default();
-        prepared.retain(|id, _| ledger.records.get(id).is_some_and(|record| record.state == State::Prepared));
+        prepared.retain(|id, _| ledger.is_prepared(*id));
     }
     Ok(prepared)
 }

@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use net::resp::reply;
+use net::steps::Grant;
 use redis::Command;
-use redis::cross_group::{Arena, Borrowed, Claim, Clocks, Need, Needs, Settled, copy_loan};
+use redis::cross_group::{
+    Arena, Borrowed, Clocks, Copied, Need, Needs, Settled, Window, copy_loan, for_each_loan,
+};
 
-use super::commit::{self, Verdict};
-use super::link::{Link, MALFORMED, Trouble};
+use super::passes::{Fetcher, HeldDecider, Run};
 use super::ranking::Predecessors;
-use super::running::{Fetcher, HeldDecider, Run};
-use super::{Company, Item, Output};
+use super::{Carrier, Company, Item, Output};
 use crate::kv::removals::only_removes;
 use node::request::{Outcome, Ticket};
 use node::shard::answers::SPECULATIVE_BYTES_MAX;
+use node::transactions::commit::{self, Verdict, Writes};
+use node::transactions::{Granted, MALFORMED, Trouble};
 
 /// A transaction begins anew this often even after its deadline, and this often while others are served.
 const RETRIES_MIN: u32 = 16;
@@ -23,7 +26,7 @@ const RETRIES_MAX: u32 = 256;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Makes attempts until each request is answered or given back.
-pub(super) async fn coordinate(link: &Link, mut items: Vec<Item>, mut patience: Duration) {
+pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patience: Duration) {
     link.begin_anew();
     for retries in 0.. {
         if items.iter().any(|item| item.is_outdated(&link.ranges.borrow())) {
@@ -85,7 +88,7 @@ fn lesser_company(items: &[Item]) -> Option<Company> {
 }
 
 /// Keeps the runs of requests that need a hindering group, and gives the others back. False: no run is known to, and all are kept.
-fn keep_hindered(link: &Link, items: &mut Vec<Item>, is_run: fn(Ticket, Ticket) -> bool) -> bool {
+fn keep_hindered(link: &Carrier, items: &mut Vec<Item>, is_run: fn(Ticket, Ticket) -> bool) -> bool {
     let (groups, ranges, mut kept) = (link.hindering.borrow(), link.ranges.borrow(), Vec::new());
     for run in items.chunk_by(|one, next| is_run(one.to, next.to)) {
         kept.extend(std::iter::repeat_n(run.iter().any(|item| item.needs_any(&groups, &ranges)), run.len()));
@@ -95,31 +98,30 @@ fn keep_hindered(link: &Link, items: &mut Vec<Item>, is_run: fn(Ticket, Ticket) 
     has_any
 }
 
-pub(super) fn give_back(link: &Link, items: Vec<Item>, company: Company) {
+pub(super) fn give_back(link: &Carrier, items: Vec<Item>, company: Company) {
     for item in items {
         link.shard.put(Output::Back(Item { company: company.min(item.company), ..item }));
     }
 }
 
-fn answer(link: &Link, items: &mut Vec<Item>, answers: impl Iterator<Item = (Outcome, Vec<u8>)>) {
+fn answer(link: &Carrier, items: &mut Vec<Item>, answers: impl Iterator<Item = (Outcome, Vec<u8>)>) {
     link.has_answered.set(true);
     let outputs =
         items.drain(..).zip(answers).map(|(item, (outcome, bytes))| Output::Answer(item.to, outcome, bytes));
     link.shard.outputs.borrow_mut().extend(outputs);
 }
 
-fn fail(link: &Link, items: &mut Vec<Item>, outcome: Outcome) {
+fn fail(link: &Carrier, items: &mut Vec<Item>, outcome: Outcome) {
     answer(link, items, std::iter::repeat((outcome, Vec::new())));
 }
 
 /// Has each query answered by its own group, under shared locks. If a key expires between the times of two groups, the next attempt
 /// borrows the keys.
-async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
+async fn query(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
     let (mut needs, mut replies) = (Needs::default(), vec![Vec::new(); items.len()]);
     let (mut latest_ms, mut until_ms, mut is_whole) = (0, u64::MAX, false);
     for (place, item) in items.iter().enumerate() {
-        let own =
-            Command::decode(&item.bytes).ok().and_then(|command| Claim::of(&command)).ok_or(MALFORMED)?;
+        let own = Command::decode(&item.bytes).ok().and_then(|command| command.claim()).ok_or(MALFORMED)?;
         runtime::pulse::work(2 * own.numbers.len() as u64);
         let claim = needs.claim(item.group);
         claim.is_whole |= own.is_whole;
@@ -129,13 +131,13 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
         needs.add(item.group, Need::Answer { place, bytes_max, query: &item.bytes });
     }
     while !needs.is_empty() {
-        for lent in link.lock(&mut needs, true, patience).await? {
-            let left = lent.loans(|need, loan| {
+        for Granted { group, needs: asked, answer } in link.lock(needs.take_round(), true, patience).await? {
+            let (grant, loans) = Grant::split(&answer).ok_or(MALFORMED)?;
+            let left = for_each_loan(&asked, loans, |need, loan| {
                 let Need::Answer { place, .. } = need else { return None };
                 replies.get_mut(place).map(|reply| copy_loan(loan, reply))
-            })?;
-            needs.put_back(lent.group, left);
-            let grant = lent.grant()?;
+            });
+            needs.put_back(group, left.ok_or(MALFORMED)?);
             latest_ms = grant.time_ms.saturating_sub(grant.ahead_ms).max(latest_ms);
             until_ms = grant.until_ms.saturating_sub(grant.ahead_ms).min(until_ms);
         }
@@ -151,7 +153,7 @@ async fn query(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
 }
 
 /// Runs the requests on borrowed keys, and commits their changes.
-async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
+async fn write(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
     let (shard, mut run) = (&link.shard, Run::new(link, items));
     let (Settled { mut replies, published, changes, tells_time }, clocks) =
         borrow_and_run(link, &mut run, items, patience).await?;
@@ -162,7 +164,12 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
     } else {
         let removes = |item: &Item| Command::decode(&item.bytes).is_ok_and(|command| only_removes(&command));
         let only_removes = changes.growth == 0 || items.iter().all(removes);
-        let Verdict::Committed(groups) = commit::prepare(link, &clocks, changes, only_removes).await? else {
+        for copied in changes.copied {
+            copy(link, copied).await?;
+        }
+        let writes = Writes { by_group: changes.by_group, growth: changes.growth, only_removes };
+        let time_in = |group| (clocks.time_ms(group), clocks.ahead_of(group));
+        let Verdict::Committed(groups) = commit::prepare(link, writes, time_in).await? else {
             fail(link, items, Outcome::Unknown);
             return Ok(());
         };
@@ -192,7 +199,7 @@ async fn write(link: &Link, items: &mut Vec<Item>, patience: Duration) -> Result
 
 /// Finds the result of the requests, and the time at which it holds. The loans end with it.
 async fn borrow_and_run(
-    link: &Link,
+    link: &Carrier,
     run: &mut Run<'_>,
     items: &mut Vec<Item>,
     patience: Duration,
@@ -214,4 +221,19 @@ async fn borrow_and_run(
         link.claims.borrow_mut().entry(group).or_default().numbers.push(number);
     }
     Ok((settled, borrowed.clocks()))
+}
+
+/// Copies the parts of a value, one window at a time.
+async fn copy(link: &Carrier, Copied { from: source, id, to, value }: Copied) -> Result<(), Trouble> {
+    let (mut next, mut needs) = (Some(0), Needs::default());
+    while let Some(from) = next {
+        needs.add(source, Need::Parts { id, from, bytes: link.coordinator.piece_bytes / 4 });
+        let granted = link.lock(needs.take_round(), false, Duration::ZERO).await?;
+        let window =
+            granted.first().and_then(|granted| Window::decode(Grant::split(&granted.answer)?.1.next()?));
+        let Window { last, items } = window.ok_or(MALFORMED)?;
+        next = last.checked_add(1);
+        commit::send_piece(link, to, value, items).await?;
+    }
+    Ok(())
 }

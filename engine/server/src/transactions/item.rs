@@ -1,9 +1,9 @@
 //! A client's request that waits for its turn, or that a transaction carries.
 
 use net::ranges::{RangeVersion, Ranges};
+use net::steps::ACROSS;
 use raft::{GroupId, Time};
 use redis::Command;
-use redis::cross_group::ACROSS;
 use smallvec::SmallVec;
 
 use node::request::{Kind, Ticket};

@@ -1,54 +1,41 @@
-//! The coordinator of transactions over several groups, without I/O. docs/internals/transactions.md draws the protocol.
-//!
-//! A [`Transaction`] is a function that awaits the answers to its steps. Its shard polls it, and carries out its [`Output`]s.
+//! Redis's requests in the engine's [transactions](node::transactions), without I/O.
 //!
 //! | file | holds |
 //! |---|---|
 //! | `item.rs` | a client's request, and which requests a transaction can carry |
-//! | `link.rs` | the rounds of steps and answers, and the grants |
 //! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
-//! | `running.rs` | the passes of an attempt, and its fetches |
-//! | `commit.rs` | Prepare, Commit and recovery |
+//! | `passes.rs` | the passes of an attempt, and its fetches |
 //! | `ranking.rs` | the order of published messages |
 //! | `moment.rs` | the moment of a backup |
-//! | `moving.rs` | a step of a slot move |
+//! | `cargo.rs` | what Redis adds to a [slot move](node::moves) |
 
 mod attempts;
-mod commit;
+mod cargo;
 mod item;
-mod link;
 mod moment;
-mod moving;
+mod passes;
 mod ranking;
-mod running;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
-use net::ranges::RangeVersion;
-use raft::{GroupId, Time};
+use raft::Time;
+use redis::Decider;
 use redis::activity::CallStatistics;
 use redis::channels::{Rank, Receivers};
-use redis::cross_group::{Grant, Step, StepAction, TransactionId};
 use redis::notice::Tuning;
-use redis::{Decider, Ranges};
 
+pub(crate) use cargo::Keys;
 pub(crate) use item::{Company, Item};
-pub(crate) use link::{Link, StepId};
-use node::members::Table;
 use node::request::files::{ClientId, FilesRequest};
-use node::request::{Kind, Outcome, ReplyTo, Ticket};
+use node::request::{Outcome, ReplyTo, Ticket};
+use node::transactions::Link;
 
-/// What the shard is to do for its transactions.
+/// What the shard is to do for its transactions, once it has sent their steps.
 pub(crate) enum Output {
-    /// Send a step, and give its answer to [`Link::hear`].
-    Step(StepId, Kind, RangeVersion, Vec<u8>),
-    /// The same for a request to this node's store.
+    /// Send a request to this node's store, whose answer is that of a step.
     Store(FilesRequest),
     /// Answer the question for a moment.
     Reply(ReplyTo, Vec<u8>),
@@ -67,20 +54,13 @@ pub(crate) enum Output {
 /// Looks up the text of a script by its name.
 pub(crate) type Texts = Box<dyn Fn(&[u8; 40]) -> Option<Arc<[u8]>>>;
 
-/// What the transactions of one shard share.
-pub(crate) struct Coordinator {
-    /// The ranges that new attempts go by.
-    pub(crate) ranges: RefCell<Ranges>,
-    /// The version of the table, while this shard leads the group that gives slots away. A step of another version ends.
-    pub(crate) moves_for: Cell<Option<u64>>,
-    /// A longer body travels in pieces.
-    piece_bytes: usize,
+/// What the transactions of one shard share beside its coordinator.
+pub(crate) struct Context {
     /// Passes may guess.
     pub(crate) fetches_ahead: bool,
     texts: Texts,
     pub(crate) receivers: Option<Arc<dyn Receivers>>,
     pub(crate) tuning: Cell<Tuning>,
-    pub(crate) now: Cell<Time>,
     /// One of them has lately ended well, so those that lose their locks try again until this time.
     pub(crate) patient_until: Cell<Time>,
     /// Clients cache keys, so replies wait for the Commits, which invalidate those.
@@ -88,102 +68,60 @@ pub(crate) struct Coordinator {
     pub(crate) outputs: RefCell<Vec<Output>>,
     /// The rank of the next messages that a transaction publishes.
     pub(crate) next_rank: Cell<Rank>,
-    last_nonce: Cell<u64>,
     /// The compiled scripts. A pass takes one set, and compiles its own if none is left.
     #[expect(clippy::vec_box, reason = "they are large, and move with each pass")]
     deciders: RefCell<Vec<Box<Decider>>>,
     /// The libraries that were borrowed last, behind their digest.
     libraries: RefCell<(u64, Rc<[u8]>)>,
-    /// For each group: the ids of the commits that all their groups have.
-    forgettable: RefCell<BTreeMap<GroupId, Vec<u8>>>,
 }
 
-impl Coordinator {
-    /// `seed` differs from that of every other coordinator, also of earlier starts.
-    pub(crate) fn new(ranges: Ranges, seed: u64, piece_bytes: usize, texts: Texts) -> Coordinator {
-        Coordinator {
-            ranges: RefCell::new(ranges),
-            moves_for: Cell::new(None),
-            piece_bytes,
+impl Context {
+    pub(crate) fn new(texts: Texts) -> Context {
+        Context {
             fetches_ahead: true,
             texts,
             receivers: None,
             tuning: Cell::default(),
-            now: Cell::new(Time(0)),
             patient_until: Cell::new(Time(0)),
             has_caches: Cell::new(false),
             outputs: RefCell::default(),
             next_rank: Cell::new(Rank { group: 0, term: 0, number: 0 }),
-            last_nonce: Cell::new(seed >> 1),
             deciders: RefCell::default(),
             libraries: RefCell::default(),
-            forgettable: RefCell::default(),
         }
     }
 
     fn put(&self, output: Output) {
         self.outputs.borrow_mut().push(output);
     }
+}
 
-    fn send(&self, ticket: StepId, step: &Step<'_>, version: RangeVersion) {
-        self.put(Output::Step(
-            ticket,
-            if step.is_write() { Kind::Write } else { Kind::Read },
-            version,
-            step.to_vec(),
-        ));
-    }
+/// A transaction that works for clients: its link, and the context of its shard.
+pub(crate) struct Carrier {
+    link: Rc<Link>,
+    shard: Rc<Context>,
+}
 
-    /// Sends a step whose answer is dropped.
-    pub(crate) fn tell(&self, group: GroupId, id: TransactionId, action: StepAction<'_>) {
-        self.send(StepId::dropped(group), &Step::new(id, action), RangeVersion::ANY);
-    }
+impl std::ops::Deref for Carrier {
+    type Target = Link;
 
-    /// Takes an answer that no transaction awaits any more. A grant in it is given back.
-    pub(crate) fn hear_late(&self, ticket: StepId, answer: &[u8]) {
-        if let Some((grant, _)) = Grant::split(answer).filter(|_| ticket.number != 0) {
-            self.tell(ticket.group, grant.id, StepAction::Release { grant: 0 });
-        }
-    }
-
-    /// Has the groups forget the commits that no later Commit has named.
-    pub(crate) fn forget_commits(&self) {
-        for (group, ids) in self.forgettable.take() {
-            self.tell(
-                group,
-                TransactionId::default(),
-                StepAction::Forget { is_recovery: false, forgotten: &ids },
-            );
-        }
+    fn deref(&self) -> &Link {
+        &self.link
     }
 }
 
-/// The work of one transaction.
-pub(crate) struct Transaction(Pin<Box<dyn Future<Output = ()>>>);
-
-impl Transaction {
-    /// Carries out requests as one. It lets go of its other locks when it has waited for one for `patience`.
-    pub(crate) fn of(link: Rc<Link>, items: Vec<Item>, patience: Duration) -> Transaction {
-        Transaction(Box::pin(async move { attempts::coordinate(&link, items, patience).await }))
+impl Carrier {
+    pub(crate) fn new(link: Rc<Link>, shard: &Rc<Context>) -> Carrier {
+        Carrier { link, shard: Rc::clone(shard) }
     }
 
-    /// Ends the transaction of another coordinator.
-    pub(crate) fn recovery(link: Rc<Link>, groups: Vec<GroupId>, is_committed: bool) -> Transaction {
-        Transaction(Box::pin(async move { commit::recover(&link, &groups, is_committed).await }))
+    /// Carries out requests as one. It lets go of its other locks when it has waited for one for `patience`.
+    pub(crate) async fn carry(self, items: Vec<Item>, patience: Duration) {
+        attempts::coordinate(&self, items, patience).await
     }
 
     /// Has all groups of this node saved at one moment, and their files kept for a client.
-    pub(crate) fn moment(link: Rc<Link>, client: ClientId, to: ReplyTo) -> Transaction {
-        Transaction(Box::pin(async move { moment::take(&link, client, to).await }))
-    }
-
-    /// Takes the next step of the table's slot move.
-    pub(crate) fn slot_move(link: Rc<Link>, table: Arc<Table>) -> Transaction {
-        Transaction(Box::pin(async move { moving::advance(&link, &table).await }))
-    }
-
-    /// Goes on as far as it can. `None`: it has ended.
-    pub(crate) fn advance(mut self) -> Option<Transaction> {
-        self.0.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending().then_some(self)
+    pub(crate) async fn take_moment(self, client: ClientId, to: ReplyTo) {
+        moment::take(&self, client, to).await
     }
 }

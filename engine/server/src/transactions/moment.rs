@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use net::ranges::RangeVersion;
 use net::resp::reply;
+use net::steps::Claim;
 use raft::{GroupId, Index, Time};
 use redis::FilesAsk;
-use redis::cross_group::Needs;
 
-use super::Output;
-use super::link::{Link, MALFORMED, Trouble};
+use super::{Carrier, Output};
 use node::request::control::{Control, fence_in_answer};
 use node::request::files::{ClientId, FilesAnswer, FilesRequest, GroupMoment, MomentStep};
 use node::request::{Kind, Outcome, ReplyTo};
+use node::transactions::{MALFORMED, Trouble};
 
 /// A moment that is not taken within this time is refused.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const HELD_MAX: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Takes a moment for a client, and answers the range and the entry of each group.
-pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
+pub(super) async fn take(link: &Carrier, client: ClientId, to: ReplyTo) {
     let (until, mut answer) = (link.now() + PATIENCE, Vec::new());
     link.begin_anew();
     let ended = loop {
@@ -57,30 +57,30 @@ pub(super) async fn take(link: &Link, client: ClientId, to: ReplyTo) {
     link.shard.put(Output::Reply(to, answer));
 }
 
-async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<Vec<GroupMoment>, Trouble> {
+async fn attempt(link: &Carrier, client: ClientId, until: Time) -> Result<Vec<GroupMoment>, Trouble> {
     let ranges = link.ranges.borrow().clone();
-    let (all, mut needs) = (|| ranges.all(), Needs::default());
+    let all = || ranges.all();
     while ask_store(link, client, all().map(|group| (group, MomentStep::Pause))).await?.len() < all().count()
     {
         (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
         link.sleep(PAUSE).await;
     }
-    match ranges.has_several() {
-        true => all().for_each(|group| needs.claim(group).is_whole = true),
-        false => confirm(link).await?,
+    if !ranges.has_several() {
+        confirm(link).await?;
     }
-    match link.lock(&mut needs, true, HELD_MAX).await {
+    let round = all().filter(|_| ranges.has_several()).map(|group| (group, Claim::whole(), Vec::new()));
+    match link.lock(round.collect(), true, HELD_MAX).await {
         Err(Trouble::Slow) => return Err(link.wait_without_locks().await),
         locked => locked?,
     };
     let (until, mut open, mut frozen) = (link.now() + HELD_MAX, BTreeMap::new(), BTreeMap::new());
     all().for_each(|group| {
-        link.shard.put(Output::Step(
+        link.coordinator.request(
             link.ticket(group),
             Kind::Control,
             RangeVersion::ANY,
             Control::Fence.encode(),
-        ))
+        )
     });
     for (group, answer) in link.answers(Result::is_err).await {
         open.insert(
@@ -105,10 +105,10 @@ async fn attempt(link: &Link, client: ClientId, until: Time) -> Result<Vec<Group
 }
 
 /// Reads from the only group, which has no locks. That confirms its leader, and that it still has all slots.
-async fn confirm(link: &Link) -> Result<(), Trouble> {
+async fn confirm(link: &Carrier) -> Result<(), Trouble> {
     let group = link.ranges.borrow().group(0);
     let (version, read) = (link.ranges.borrow().version(group), redis::Command::Get { key: b"" }.to_vec());
-    link.shard.put(Output::Step(link.ticket(group), Kind::Read, version, read));
+    link.coordinator.request(link.ticket(group), Kind::Read, version, read);
     link.answers(Result::is_err)
         .await
         .into_values()
@@ -117,7 +117,7 @@ async fn confirm(link: &Link) -> Result<(), Trouble> {
 
 /// Asks this node's store for steps. It returns the groups that have done theirs, each with its applied entry.
 async fn ask_store(
-    link: &Link,
+    link: &Carrier,
     client: ClientId,
     steps: impl Iterator<Item = (GroupId, MomentStep)>,
 ) -> Result<Vec<(GroupId, Index)>, Trouble> {

@@ -2,19 +2,21 @@
 //! its own ranks, so no two wait for each other.
 
 use net::ranges::RangeVersion;
+use net::steps::answers::YES;
 use redis::Carrying;
 use redis::channels::Rank;
-use redis::cross_group::answers::YES;
 
-use super::link::{Link, Trouble};
-use crate::kv::moving::steps::{FINER_STEPS, Move};
+use super::Carrier;
+use crate::kv::moving::steps::Aside;
+use node::moves::steps::FINER_STEPS;
+use node::transactions::Trouble;
 
 /// The ranks that the messages of a transaction wait for.
 pub(super) struct Predecessors(Vec<Rank>);
 
 impl Predecessors {
     /// Asks the locked groups. `None`: the replies carry no messages, or the cluster's level has no ranks for them.
-    pub(super) async fn of(link: &Link, replies: &[Vec<u8>]) -> Result<Option<Predecessors>, Trouble> {
+    pub(super) async fn of(link: &Carrier, replies: &[Vec<u8>]) -> Result<Option<Predecessors>, Trouble> {
         let publishes = replies.iter().any(|reply| Carrying::has_messages(reply));
         if !publishes
             || link.shard.tuning.get().level < FINER_STEPS.needs
@@ -23,8 +25,9 @@ impl Predecessors {
             return Ok(None);
         }
         for group in link.claims.borrow().keys() {
-            Move::LastRanks
-                .as_step(link.id.get(), |step| link.shard.send(link.ticket(*group), step, RangeVersion::ANY));
+            Aside::LastRanks.as_step(link.id.get(), |step| {
+                link.coordinator.send(link.ticket(*group), step, RangeVersion::ANY)
+            });
         }
         let answers = link.consent().await?;
         let encoded = answers.values().flatten().filter_map(|answer| answer.strip_prefix(YES));
@@ -35,7 +38,7 @@ impl Predecessors {
     }
 
     /// Ranks the messages of a committed transaction, and tells its groups ahead of the Commits that end its locks.
-    pub(super) fn rank(mut self, link: &Link, replies: &mut [Vec<u8>]) {
+    pub(super) fn rank(mut self, link: &Carrier, replies: &mut [Vec<u8>]) {
         let mut next = link.shard.next_rank.get();
         for reply in replies.iter_mut().filter(|reply| Carrying::has_messages(reply)) {
             Carrying::rank(reply, next, &std::mem::take(&mut self.0));
@@ -43,7 +46,7 @@ impl Predecessors {
         }
         link.shard.next_rank.set(next);
         for group in link.claims.borrow().keys() {
-            Move::AwaitRanks(&next.encode())
+            Aside::AwaitRanks(&next.encode())
                 .as_step(link.id.get(), |step| link.tell(*group, step.action.clone()));
         }
     }

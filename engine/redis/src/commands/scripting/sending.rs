@@ -11,7 +11,6 @@ use crate::base::sha::name_of;
 use crate::base::slot::key_slot;
 use crate::commands::everywhere::{everywhere, served, wherever_served};
 use crate::entry::command::{Call, Command, List};
-use crate::entry::step::ACROSS;
 use crate::exec::broadcast::Broadcast;
 use crate::exec::deciding::STORED;
 use crate::front::gather::Gather;
@@ -21,6 +20,7 @@ use crate::front::session::Session;
 use crate::front::table::{Row, find};
 use crate::front::view::ClusterView;
 use crate::spec::Flag;
+use net::steps::ACROSS;
 
 const CONFIRMING: Feature = Feature { what: "loading the scripts of SCRIPT EXISTS", needs: Level(4) };
 

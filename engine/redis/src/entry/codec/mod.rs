@@ -53,8 +53,8 @@ pub(crate) mod op {
     pub const SHIFT: u8 = 16;
     pub const PRUNE: u8 = 17;
     pub const STAGE: u8 = 18;
-    /// A [step](crate::cross_group::Step), which is no command.
-    pub const STEP: u8 = 19;
+    /// A [step](net::steps::Step), which is no command.
+    pub const STEP: u8 = net::steps::STEP;
     // The engine's bundles begin with 20 and 81, and their pieces that remove expired keys with 21.
     pub const EXPIRE: u8 = 22;
     /// The first one that no log has: a leader decides these, and logs what they write.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use foldhash::{HashMap, HashSet};
 use net::level::{Feature, Level};
+use net::steps::Grant;
 use raft::GroupId;
 use runtime::pulse;
 
@@ -20,7 +21,6 @@ use crate::base::slot::{SLOT_COUNT, key_slot};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Sieve, Sifted, Type, Usage, Value, Watched};
 use crate::data::scripts::StoredScripts;
 use crate::entry::claim::lock_number;
-use crate::entry::step::Grant;
 use crate::exec::scripts::Budget;
 
 /// The bytes that the first miss of a walk fetches.

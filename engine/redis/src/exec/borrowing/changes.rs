@@ -79,7 +79,7 @@ impl<'a> Change<'a> {
 
     /// Reads the next one.
     pub fn take(pack: &mut Pack<'a>) -> Option<Change<'a>> {
-        let (kind, db, key) = (pack.number::<u8>()?, pack.db()?, pack.next()?);
+        let (kind, db, key) = (pack.number::<u8>()?, pack::take_db(pack)?, pack.next()?);
         Some(match kind {
             0 => {
                 Change::Put { db, key, value: take_value(pack)?, source: pack.number()?, parts: pack.next()? }

@@ -8,18 +8,18 @@ use std::num::NonZeroU64;
 use std::rc::Rc;
 
 use foldhash::HashMap;
+use net::steps::Grant;
 use raft::GroupId;
 use runtime::pulse;
 
-use super::needs::{Need, Needs, Window, numbered};
+use super::needs::{Need, Needs, Window};
 use super::ranges::Ranges;
 use crate::base::hash::Position;
-use crate::base::pack::Pack;
+use crate::base::pack::{Pack, numbered, take_db};
 use crate::base::slot::SLOT_COUNT;
 use crate::data::keyspace::{KeysAt, Sieve, Type, Usage, Value, Watched};
 use crate::data::scripts::StoredScripts;
 use crate::data::types::Extent;
-use crate::entry::step::Grant;
 
 /// The ids of new values begin here. Below it the low bits of an id are a place in [`Loans::large`], counted from 1, and the
 /// others tell the copies of that value apart.
@@ -287,7 +287,7 @@ impl<'a> Loans<'a> {
         let mut all =
             self.watches.remove(&token).unwrap_or(Some(Vec::new())).filter(|_| pack.flag().is_some());
         while let Some(all) = all.as_mut().filter(|_| !pack.0.is_empty()) {
-            let (db, expires) = (pack.db()?, self.clocks.on_wall(group, pack.number()?));
+            let (db, expires) = (take_db(pack)?, self.clocks.on_wall(group, pack.number()?));
             all.push(Watched { db, key: pack.next()?.to_vec(), expires });
         }
         self.watches.insert(token, all);

@@ -24,5 +24,5 @@ mod ranges;
 pub use borrowed::{Borrowed, Fetch};
 pub use changes::{Change, Changes, Copied};
 pub use loans::{Arena, Clocks};
-pub use needs::{Lender, Need, Needs, Window, copy_loan, for_each_loan, lend, look_at_loans, put_parts};
+pub use needs::{Lender, Need, Needs, Window, copy_loan, for_each_loan, lend, look_at_loans};
 pub use passes::{AtMiss, Pass, Settled};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use net::steps::Claim;
 use raft::GroupId;
 
 use crate::base::glob;
@@ -9,7 +10,6 @@ use crate::base::hash::Position;
 use crate::base::limits::pulsing_slices;
 use crate::base::pack::{self, Pack, put_number, put_numbers};
 use crate::data::keyspace::{Keyspace, Sieve, Type, Value};
-use crate::entry::claim::Claim;
 use crate::entry::command::Command;
 use crate::exec::waiting::Queues;
 
@@ -72,7 +72,8 @@ impl<'a> Need<'a> {
 
     /// Reads the next one of a Lock's needs.
     pub fn take(pack: &mut Pack<'a>) -> Option<Need<'a>> {
-        let (kind, db, first) = (pack.number::<u8>()?, pack.clone().db(), pack.number::<u64>()?);
+        let (kind, db, first) =
+            (pack.number::<u8>()?, pack::take_db(&mut pack.clone()), pack.number::<u64>()?);
         let (from, bytes, string) = (pack.number::<u64>()?, pack.number()?, pack.next()?);
         Some(match kind {
             0 => Need::Key { db: db?, is_outline: from != 0, key: string },
@@ -188,15 +189,9 @@ pub fn for_each_loan<'a>(
     Some(needs.0)
 }
 
-/// The items of a [`Window`], or the parts of a change.
-pub(super) fn numbered(items: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    let mut pack = Pack(items);
-    std::iter::from_fn(move || Some((pack.number()?, pack.next()?)))
-}
-
 /// Stores numbered parts under an id. An empty part is an absent one.
-pub fn put_parts(keys: &mut impl Keyspace, id: u64, parts: &[u8]) {
-    numbered(parts)
+pub(super) fn put_parts(keys: &mut impl Keyspace, id: u64, parts: &[u8]) {
+    pack::numbered(parts)
         .for_each(|(number, part)| keys.put_part(id, number, Some(part).filter(|part| !part.is_empty())));
 }
 

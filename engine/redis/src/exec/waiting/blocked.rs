@@ -18,7 +18,7 @@ use crate::spec::{Registry, Specs};
 /// A command that may have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
-    /// The group of its keys, or [`ACROSS`](crate::cross_group::ACROSS).
+    /// The group of its keys, or [`ACROSS`](net::steps::ACROSS).
     pub group: GroupId,
     /// The groups in whose queues it waits.
     pub queued_in: smallvec::SmallVec<[GroupId; 4]>,

@@ -70,7 +70,7 @@ impl WrittenGroups {
     }
 
     pub(crate) fn note_group(&mut self, group: GroupId) {
-        self.0 |= if group == redis::cross_group::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
+        self.0 |= if group == net::steps::ACROSS { u64::MAX } else { 1 << (group.0 % u64::BITS) };
     }
 
     /// The written groups among `all`, and the groups that share a bit with one.
@@ -271,7 +271,7 @@ impl Connection {
             self.outdated_before = self.replies.next();
         }
         if self.written.0 != 0 {
-            self.written.note_group(redis::cross_group::ACROSS);
+            self.written.note_group(net::steps::ACROSS);
         }
     }
 

@@ -6,11 +6,11 @@ use std::any::Any;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use net::steps::ACROSS;
 use node::base::serial::Serial;
 use node::directory::Directory;
 use raft::Time;
 use redis::Session;
-use redis::cross_group::ACROSS;
 use runtime::SocketId;
 
 use super::input::InputBuffer;

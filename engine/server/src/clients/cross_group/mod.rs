@@ -16,22 +16,22 @@ use std::time::Duration;
 use net::ranges::RangeVersion;
 use raft::{GroupId, Time};
 use redis::channels::Rank;
-use redis::cross_group::{StepAction, TransactionId};
 use redis::notice::Tuning;
 use redis::{Broadcast, ClusterView, Limits, Ranges};
 use runtime::SocketId;
-use runtime::pulse::Task;
 
 use crate::clients::Clients;
 use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::table::Connections;
 use crate::clients::shared::Shared;
-use crate::transactions::{Company, Coordinator, Item, Link, Output, StepId, Transaction};
+use crate::transactions::{Carrier, Company, Context, Item, Keys, Output};
+use node::moves::Driver;
 use node::options::budget;
 use node::request::files::ClientId;
 use node::request::{Kind, Outcome, ReplyTo, RequestHead, Sponsor, Ticket};
 use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
+use node::transactions::{Coordinator, Outgoing, StepId, Transactions};
 use order::{Next, Order, reply_to};
 
 /// The most bytes of a body that travels in its Prepare.
@@ -49,22 +49,6 @@ const GATHERING_FACTOR_MAX: u32 = 16;
 const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 const LOCK_TIMEOUT_EACH: Duration = Duration::from_millis(20);
 
-enum Work {
-    Waiting(Transaction),
-    Paused(Task<Option<Transaction>>),
-}
-
-struct Running {
-    link: Rc<Link>,
-    work: Option<Work>,
-}
-
-impl Running {
-    fn is_for_clients(&self) -> bool {
-        self.link.sponsor == Sponsor::Clients
-    }
-}
-
 /// The last transaction of many connections.
 #[derive(Default)]
 struct Gathering {
@@ -77,16 +61,15 @@ struct Gathering {
 impl Gathering {
     /// Whether the next one may begin: this one has ended, or its clients have asked again. Begun at its replies, each transaction
     /// would carry only half of the busy clients.
-    fn is_over(&mut self, now: Time, running: &BTreeMap<u32, Running>, order: &Order) -> bool {
-        let open = running.values().filter(|other| other.is_for_clients() && !other.link.has_answered.get());
+    fn is_over(&mut self, now: Time, transactions: &Transactions, order: &Order) -> bool {
+        let open = transactions.of_clients().filter(|other| !other.has_answered.get());
         let factor = 1 << open.skip(1).take(GATHERING_FACTOR_MAX.ilog2() as usize).count();
-        let Some(last) = running.get(&self.number).filter(|_| now < self.began + GATHERING_MAX * factor)
+        let Some(last) = transactions.link(self.number).filter(|_| now < self.began + GATHERING_MAX * factor)
         else {
             return true;
         };
-        while last.link.has_answered.get()
-            && self.awaited.pop_if(|socket| order.has_requests(*socket)).is_some()
-        {}
+        while last.has_answered.get() && self.awaited.pop_if(|socket| order.has_requests(*socket)).is_some() {
+        }
         self.awaited.is_empty()
     }
 }
@@ -97,11 +80,9 @@ pub(crate) struct CrossGroup {
     /// On shard 0: the groups that have lately lacked a quorum, each with the reviews that are left to send it scripts.
     returning: BTreeMap<GroupId, u32>,
 
-    coordinator: Rc<Coordinator>,
-    running: BTreeMap<u32, Running>,
-    last_number: u32,
-    /// The number of the last step of a slot move.
-    mover: u32,
+    pub(crate) transactions: Transactions,
+    context: Rc<Context>,
+    mover: Driver,
     /// One that may write, and one of queries.
     last_shared: [Gathering; 2],
     /// Requests for the next turn, which have their place in the order already.
@@ -119,24 +100,19 @@ impl CrossGroup {
         let seed = redis::hash::sip13(own.map(u64::to_le_bytes).as_flattened());
         let with_texts = Arc::clone(shared);
         let texts = Box::new(move |sha: &[u8; 40]| with_texts.script_texts().text(sha));
-        let mut coordinator =
-            Coordinator::new(ranges, seed, PIECE_BYTES.min(settings.entry_bytes_max), texts);
-        coordinator.next_rank.set(Rank::first_of_shard(
-            settings.directory.node,
-            settings.shard,
-            settings.boot,
-        ));
-        coordinator.fetches_ahead = settings.fetches_ahead;
-        coordinator.receivers = Some(Arc::clone(&shared.audience) as _);
+        let coordinator = Coordinator::new(ranges, seed, PIECE_BYTES.min(settings.entry_bytes_max));
+        let mut context = Context::new(texts);
+        context.next_rank.set(Rank::first_of_shard(settings.directory.node, settings.shard, settings.boot));
+        context.fetches_ahead = settings.fetches_ahead;
+        context.receivers = Some(Arc::clone(&shared.audience) as _);
         let mut order = Order::default();
         order.is_loose = settings.options.pipeline_order == Some(false);
         CrossGroup {
             order,
-            coordinator: Rc::new(coordinator),
-            running: BTreeMap::new(),
+            transactions: Transactions::new(coordinator),
+            context: Rc::new(context),
+            mover: Driver::default(),
             returning: BTreeMap::new(),
-            last_number: 0,
-            mover: 0,
             last_shared: Default::default(),
             requests: Vec::new(),
             has_more: false,
@@ -146,94 +122,46 @@ impl CrossGroup {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.running.len()
+        self.transactions.count()
     }
 
     /// Whether a transaction of its clients still holds locks.
     pub(crate) fn is_coordinating(&self) -> bool {
-        self.running.values().any(Running::is_for_clients)
+        self.transactions.of_clients().next().is_some()
     }
 
-    fn start(&mut self, id: TransactionId, sponsor: Sponsor, make: impl FnOnce(Rc<Link>) -> Transaction) {
-        self.last_number = self.last_number.checked_add(1).unwrap_or(1);
-        let link = Link::new(&self.coordinator, self.last_number, id, sponsor);
-        let work = Some(Work::Waiting(make(Rc::clone(&link))));
-        self.running.insert(self.last_number, Running { link, work });
-    }
-
-    fn carry(&mut self, items: Vec<Item>) {
+    /// Begins a transaction for some requests, and returns its number.
+    fn carry(&mut self, items: Vec<Item>) -> u32 {
         let timeout = LOCK_TIMEOUT + LOCK_TIMEOUT_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
-        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, Sponsor::Clients, |link| {
-            Transaction::of(link, items, timeout)
-        });
-    }
-
-    /// Recovers a transaction of which the leader of `group` has heard nothing for long.
-    pub(crate) fn recover(
-        &mut self,
-        group: GroupId,
-        id: TransactionId,
-        groups: &[GroupId],
-        is_committed: bool,
-    ) {
-        if groups.is_empty() {
-            self.coordinator.tell(group, id, StepAction::Abort);
-        } else if !self
-            .running
-            .values()
-            .any(|running| !running.is_for_clients() && running.link.id.get() == id)
-        {
-            self.start(id, Sponsor::Cluster, |link| {
-                Transaction::recovery(link, groups.to_vec(), is_committed)
-            });
-        }
+        self.transactions.start(self.wall_ms, Sponsor::Clients, |link| {
+            Carrier::new(link, &self.context).carry(items, timeout)
+        })
     }
 
     /// Takes the moment of a backup.
     pub(crate) fn take_moment(&mut self, client: ClientId, to: ReplyTo) {
-        self.start(TransactionId { age_ms: self.wall_ms, nonce: 0 }, Sponsor::Clients, |link| {
-            Transaction::moment(link, client, to)
+        self.transactions.start(self.wall_ms, Sponsor::Clients, |link| {
+            Carrier::new(link, &self.context).take_moment(client, to)
         });
     }
 
     /// Has new attempts and the backlogs go by other ranges.
     pub(crate) fn follow_ranges(&mut self, ranges: &Ranges) {
-        self.coordinator.ranges.replace(ranges.clone());
-        self.running.values().for_each(|running| running.link.is_due.set(true));
+        self.transactions.follow_ranges(ranges);
         self.order.check_all();
     }
 
     /// Begins the next step of the table's slot move, if this shard leads the group that gives the slots.
     pub(crate) fn drive_order(&mut self, host: &Host<'_>, level: net::level::Level) {
-        self.coordinator.tuning.update(|tuning| Tuning { level, ..tuning });
-        let table = host.table();
-        let is_mover = table.order.as_ref().is_some_and(|order| host.leads(order.from));
-        self.coordinator.moves_for.set(is_mover.then_some(table.version));
-        if is_mover && !self.running.contains_key(&self.mover) {
-            let id = TransactionId { age_ms: host.unix_ms().unwrap_or(self.wall_ms), nonce: 0 };
-            self.start(id, Sponsor::Cluster, |link| Transaction::slot_move(link, Arc::clone(table)));
-            self.mover = self.last_number;
-        }
+        self.context.tuning.update(|tuning| Tuning { level, ..tuning });
+        let leads = host.table().order.as_ref().is_some_and(|order| host.leads(order.from));
+        let age_ms = leads.then(|| host.unix_ms()).flatten().unwrap_or(self.wall_ms);
+        self.mover.follow(&mut self.transactions, (host.table(), leads), (level, age_ms), Keys);
     }
 
     /// Lets a slot move go on that waits for its pace, and returns whether it has.
     fn pace_mover(&self, host: &mut Host<'_>) -> bool {
-        let Some(Running { link, .. }) = self.running.get(&self.mover) else { return false };
-        let goes_on = link.unpaced_bytes.get() > 0 && host.pace_slots(link.unpaced_bytes.get());
-        if goes_on {
-            link.unpaced_bytes.set(0);
-            link.is_due.set(true);
-        }
-        goes_on
-    }
-
-    /// Ends the scripts that run, and counts them.
-    pub(crate) fn kill_scripts(&mut self) -> u64 {
-        let paused = self.running.values_mut().filter_map(|running| match &mut running.work {
-            Some(Work::Paused(task)) => Some(task),
-            _ => None,
-        });
-        paused.map(|task| u64::from(task.kill())).sum()
+        self.mover.pace(&self.transactions, |bytes| host.pace_slots(bytes))
     }
 
     fn send(
@@ -278,10 +206,7 @@ impl Clients {
     /// Takes the answer to a step, or to a request that has its place in the order.
     pub(crate) fn on_ordered_answer(&mut self, to: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
         if let Some(ticket) = StepId::of(to) {
-            return match self.cross_group.running.get(&ticket.number) {
-                Some(running) => running.link.hear(ticket, outcome, bytes.into_owned()),
-                None => self.cross_group.coordinator.hear_late(ticket, &bytes),
-            };
+            return self.cross_group.transactions.hear(ticket, outcome, bytes);
         }
         if !matches!(outcome, Outcome::Spans | Outcome::Outdated)
             || !self.retry(Ticket { is_ordered: true, ..to }, outcome, &bytes)
@@ -297,9 +222,8 @@ impl Clients {
         if self.view.spans_groups() {
             cross_group.order.is_loose = !host.orders_pipelines();
         }
-        cross_group.coordinator.now.set(self.connections.now);
-        cross_group.running.values().for_each(|running| running.link.tick());
-        cross_group.coordinator.forget_commits();
+        cross_group.transactions.coordinator.now.set(self.connections.now);
+        cross_group.transactions.tick();
         self.connections.metrics().open_transactions.set(cross_group.len() as u64);
         // The only group has had a transaction for the moment of a backup, at most.
         let table = &self.connections.table;
@@ -310,14 +234,14 @@ impl Clients {
 
     /// Lets the transactions and the backlogs go on, as far as this turn's answers allow.
     pub(crate) fn advance_transactions(&mut self, host: &mut Host<'_>) {
-        self.cross_group.coordinator.now.set(self.connections.now);
-        self.cross_group.coordinator.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
+        self.cross_group.transactions.coordinator.now.set(self.connections.now);
+        self.cross_group.context.has_caches.set(self.connections.metrics().tracking_clients.get() > 0);
         self.cross_group.has_more = false;
         self.cross_group.pace_mover(host);
         self.cross_group.wall_ms = host.unix_ms().unwrap_or(self.cross_group.wall_ms);
         self.run_transactions(host, 0);
         if !self.cross_group.order.ready.is_empty() {
-            let first = self.cross_group.last_number.wrapping_add(1);
+            let first = self.cross_group.transactions.next_number();
             self.advance_backlogs();
             self.run_transactions(host, first);
         }
@@ -327,19 +251,20 @@ impl Clients {
 
     fn advance_backlogs(&mut self) {
         let (now, deadline, level) = (self.connections.now, self.connections.deadline(), self.view.level());
-        let CrossGroup { coordinator, running, last_shared, memory_bytes, order, .. } = &mut self.cross_group;
+        let CrossGroup { context, transactions, last_shared, memory_bytes, order, .. } =
+            &mut self.cross_group;
         let limits = Limits::of_node(
             budget::reply_bytes_max(*memory_bytes, level),
             *memory_bytes,
             self.directory.placement.shards,
         );
-        coordinator.tuning.set(Tuning {
+        context.tuning.set(Tuning {
             settings: self.view.setup().settings,
             level,
             limits,
             ..Tuning::default()
         });
-        let may_begin = last_shared.each_mut().map(|last| last.is_over(now, running, order));
+        let may_begin = last_shared.each_mut().map(|last| last.is_over(now, transactions, order));
         let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
         for socket in std::mem::take(&mut self.cross_group.order.ready) {
             if !self.replan(socket) {
@@ -368,7 +293,7 @@ impl Clients {
                 Next::Carried(items, Company::Any) => {
                     shared[usize::from(items.iter().all(Item::is_query))].extend(items)
                 }
-                Next::Carried(items, _) => self.cross_group.carry(items),
+                Next::Carried(items, _) => _ = self.cross_group.carry(items),
             }
         }
         self.cross_group.has_more |= !self.cross_group.order.ready.is_empty();
@@ -376,37 +301,26 @@ impl Clients {
         for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
             let mut awaited: Vec<_> = items.iter().map(|item| item.to.socket).collect();
             awaited.dedup();
-            self.cross_group.carry(items);
-            self.cross_group.last_shared[kind] =
-                Gathering { number: self.cross_group.last_number, began: now, awaited };
+            let number = self.cross_group.carry(items);
+            self.cross_group.last_shared[kind] = Gathering { number, began: now, awaited };
         }
     }
 
     /// Runs the transactions that are due, from a number on, and carries out their outputs.
     fn run_transactions(&mut self, host: &mut Host<'_>, first: u32) {
-        let (CrossGroup { running, has_more, coordinator, .. }, metrics) =
-            (&mut self.cross_group, self.connections.metrics());
-        running.retain(|number, Running { link, work }| {
-            let is_working = |work: &Work| matches!(work, Work::Paused(_)) && !link.is_blocked.get();
-            let is_due = |work: &mut Work| *number >= first && (is_working(work) || link.is_due.take());
-            let mut task = match work.take_if(is_due) {
-                None => return true,
-                Some(Work::Paused(task)) => task,
-                Some(Work::Waiting(transaction)) => host.pulse().task(|| transaction.advance()),
-            };
-            *work = match task.resume() {
-                None => Some(Work::Paused(task)),
-                Some(rest) => rest.map(Work::Waiting),
-            };
-            *has_more |= work.as_ref().is_some_and(is_working) || link.is_due.get();
+        let (cross_group, metrics) = (&mut self.cross_group, self.connections.metrics());
+        cross_group.has_more |= cross_group.transactions.advance(host.pulse(), first, |link| {
             let ended = match link.sponsor {
                 Sponsor::Clients => &metrics.transactions_total,
                 Sponsor::Cluster => &metrics.transactions_recovered_total,
             };
-            ended.add(u64::from(work.is_none() && link.has_answered.get()));
-            work.is_some()
+            ended.add(link.has_answered.get().into());
         });
-        coordinator
+        for Outgoing { id, kind, version, bytes } in cross_group.transactions.coordinator.take_outgoing() {
+            cross_group.send((id.group, kind, version), id.reply_to(), self.connections.deadline(), bytes);
+        }
+        cross_group
+            .context
             .outputs
             .take()
             .into_iter()
@@ -416,9 +330,6 @@ impl Clients {
     fn carry_out_for_transaction(&mut self, host: &mut Host<'_>, output: Output) {
         let (metrics, deadline) = (self.connections.metrics(), self.connections.deadline());
         match output {
-            Output::Step(ticket, kind, version, bytes) => {
-                self.cross_group.send((ticket.group, kind, version), ticket.reply_to(), deadline, bytes);
-            }
             Output::Store(request) => {
                 self.store_requests.push_back(StoreRequest::Files(request));
                 self.cross_group.has_more = true;
@@ -430,7 +341,7 @@ impl Clients {
             Output::Answer(to, outcome, bytes) => {
                 metrics.transaction_requests_total.add(1);
                 if outcome == Outcome::Done {
-                    self.cross_group.coordinator.patient_until.set(deadline);
+                    self.cross_group.context.patient_until.set(deadline);
                 }
                 self.on_ordered_answer(to, outcome, Cow::Owned(bytes));
             }

@@ -7,9 +7,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use foldhash::HashMap;
 use net::ranges::Ranges;
+use net::steps::ACROSS;
 use raft::{GroupId, Time};
 use redis::Command;
-use redis::cross_group::ACROSS;
 use runtime::SocketId;
 
 use crate::clients::bodies::{RequestBody, Requests};

@@ -7,10 +7,11 @@
 use std::collections::VecDeque;
 
 use net::ranges::Ranges;
+use net::steps::ACROSS;
 use node::directory::Contact;
 use raft::GroupId;
 use redis::ClusterView;
-use redis::cross_group::{ACROSS, Anew, plan_anew, script_for};
+use redis::cross_group::{Anew, plan_anew, script_for};
 use runtime::SocketId;
 
 use crate::clients::Clients;

@@ -77,7 +77,7 @@ impl Clients {
     ) {
         let mut counts = match **what {
             Broadcast::KillScripts => {
-                SubscriberCounts::received(host.kill_scripts() + self.cross_group.kill_scripts())
+                SubscriberCounts::received(host.kill_scripts() + self.cross_group.transactions.kill_scripts())
             }
             Broadcast::Clients { asker, ref words } => {
                 let answer = redis::clients_ask(asker, words)

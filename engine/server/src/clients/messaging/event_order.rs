@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use net::steps::TransactionId;
 use raft::Time;
-use redis::cross_group::TransactionId;
 use redis::notice::{Event, Place};
 
 /// The longest wait for the events of another group. The recovery of a transaction fits into it.

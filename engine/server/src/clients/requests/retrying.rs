@@ -2,7 +2,7 @@
 //! They stay open in the connection's table meanwhile. The group's router retries all others unchanged.
 
 use net::ranges::RangeVersion;
-use redis::cross_group::ACROSS;
+use net::steps::ACROSS;
 
 use crate::clients::Clients;
 use crate::clients::connection::Suspension;

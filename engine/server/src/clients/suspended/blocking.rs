@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use net::steps::ACROSS;
 use raft::{GroupId, Time};
-use redis::cross_group::ACROSS;
 use redis::waiting::{Blocked, Home, News, Waiter, WaiterAction};
 use runtime::SocketId;
 

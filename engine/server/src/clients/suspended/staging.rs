@@ -1,6 +1,6 @@
 //! Clients whose request is larger than one entry, and travels through a [stage](redis::stages).
 
-use redis::cross_group::ACROSS;
+use net::steps::ACROSS;
 use redis::stages::{LOST, STAGES, Staging, for_leader};
 use redis::{Asked, ClusterView, Gather, Plan, Request, Way};
 use runtime::SocketId;

@@ -4,19 +4,19 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 use net::ranges::joined;
-use redis::cross_group::TransactionId;
+use net::steps::TransactionId;
 use redis::notice::Notice;
 use redis::pack::{self, Pack, put_numbers};
 use redis::types::Extent;
 use redis::{Expires, Keyspace, StoredScripts, Value};
 
-use super::steps::{Record, SAME_TIME_MS, Sums};
+use super::steps::{Record, Sums};
 use crate::kv::counts::Counts;
 use crate::kv::expiry::ColdBlocks;
 use crate::kv::hash::Position;
-use crate::kv::ledger::State;
 use crate::kv::machine::Kv;
 use crate::kv::pruning::FirstField;
+use node::moves::steps::SAME_TIME_MS;
 
 /// The keys of one attempt to move some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,9 +99,8 @@ impl Kv {
 
     /// Whether a prepared transaction relies on the keys that have come.
     fn is_arrival_sealed(&self) -> bool {
-        let arrival = self.arrival();
-        let record = arrival.and_then(|arrival| self.databases.ledger.records.get(&arrival.prepared_by));
-        record.is_some_and(|record| record.state == State::Prepared) && !runtime::mutant!("moving.not_sealed")
+        self.arrival().is_some_and(|arrival| self.databases.ledger.is_prepared(arrival.prepared_by))
+            && !runtime::mutant!("moving.not_sealed")
     }
 
     /// Drops the keys that have come.

@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use redis::cross_group::TransactionId;
-use redis::cross_group::answers::{NEVER, YES};
+use net::steps::TransactionId;
+use net::steps::answers::{NEVER, YES};
 use redis::{DATABASES, Parts, Usage, Value};
 
-use super::steps::{FINER_STEPS, Left, Record};
+use super::steps::Record;
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
+use node::moves::steps::{FINER_STEPS, Left};
 
 type Key = (u8, Vec<u8>);
 

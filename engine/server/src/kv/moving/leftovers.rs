@@ -6,10 +6,11 @@ use redis::DATABASES;
 use redis::pack::{Pack, put_numbers};
 use snapshot::RangeTombstones;
 
-use super::steps::{Handing, put_slots, take_slots};
+use super::steps::Handing;
 use crate::kv::expiry::{ColdBlocks, Remains};
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
+use node::moves::steps::{put_slots, take_slots};
 
 /// A range tombstone leaves the keys' deadlines in the store until they are due. So it needs this many keys for each deadline.
 const KEYS_PER_DEADLINE_MIN: u64 = 8;

@@ -2,7 +2,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `steps.rs` | the steps, their answers, and the records that carry keys |
+//! | `steps.rs` | Redis's own steps, and the records that carry keys |
 //! | `export.rs` | the giving group: which keys and parts its leader has still to send |
 //! | `arrival.rs` | the taking group: the keys that have come ahead of their slots |
 //! | `leftovers.rs` | the keys that are left outside of the range |
@@ -21,9 +21,9 @@ mod tests;
 use std::ops::Range;
 
 use net::ranges::{RangeVersion, joined, without};
+use net::steps::TransactionId;
+use net::steps::answers::{NEVER, YES};
 use redis::channels::Rank;
-use redis::cross_group::TransactionId;
-use redis::cross_group::answers::{NEVER, YES};
 use redis::pack::{Pack, put_numbers};
 use redis::{Keyspace, SLOT_COUNT, key_slot};
 
@@ -32,7 +32,9 @@ use super::machine::Kv;
 use arrival::{Flushes, Inflow};
 pub(super) use export::Export;
 use leftovers::Leftover;
-use steps::{Handing, Holdings, Move};
+use node::moves::Move;
+use node::moves::steps::{FINER_STEPS, Holdings};
+use steps::{Aside, Handing, Own};
 
 /// The most bytes of watched keys that one step takes along. Further watches break.
 const WATCH_BYTES_MAX: usize = 1 << 20;
@@ -113,7 +115,7 @@ impl Kv {
 
     /// Ends the part of one database in the step under way, or else all of it. True: hidden keys of that database are to be dropped.
     pub(super) fn void_move_of(&mut self, db: u8) -> bool {
-        self.group.export.get_mut().take_if(|_| self.tuning.level < steps::FINER_STEPS.needs);
+        self.group.export.get_mut().take_if(|_| self.tuning.level < FINER_STEPS.needs);
         self.group.export.get_mut().iter_mut().for_each(|export| export.note_flush(db));
         self.flush_arrival(db)
     }
@@ -123,57 +125,50 @@ impl Kv {
         self.drop_arrival();
     }
 
-    /// Applies a step. Its answer says whether it holds.
-    pub(super) fn run_move(&mut self, id: TransactionId, step: &Move<'_>) -> &'static [u8] {
-        let is_done = match *step {
-            Move::Give { version, .. }
-            | Move::Take { version, .. }
-            | Move::TakeByDatabase { version, .. }
-                if version != self.range_version() =>
-            {
+    /// Applies a step, and answers whether it holds. `None`: this version does not know it.
+    pub(super) fn run_move(&mut self, id: TransactionId, step: &[u8]) -> Option<&'static [u8]> {
+        let is_done = match Move::decode(step)? {
+            Move::Give { version, .. } | Move::Take { version, .. } if version != self.range_version() => {
                 false
             }
-            Move::Give { ref slots, with_code, .. } => {
+            Move::Give { slots, with_keyless, .. } => {
                 self.begin_moves();
-                *self.group.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_code)));
-                without(&self.slots(), slots).is_some()
+                *self.group.export.get_mut() = Some(Box::new(Export::new(id, slots.clone(), with_keyless)));
+                without(&self.slots(), &slots).is_some()
             }
-            Move::Take { ref slots, .. } => self.begin_arrival(id, slots, None),
-            Move::TakeByDatabase { ref slots, .. } => self.begin_arrival(id, slots, Some(Flushes::default())),
+            Move::Take { slots, outlives_flush, .. } => {
+                self.begin_arrival(id, &slots, outlives_flush.then(Flushes::default))
+            }
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
-            Move::Look
-            | Move::Export { .. }
-            | Move::Watch { .. }
-            | Move::LastRanks
-            | Move::AwaitRanks(_)
-            | Move::Usages(_) => false,
+            Move::Own(bytes) => Aside::decode(bytes).map(|_| false)?,
+            Move::Look | Move::Export { .. } => false,
         };
-        if is_done { YES } else { NEVER }
+        Some(if is_done { YES } else { NEVER })
     }
 
     /// Answers a step that only reads.
-    pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &Move<'_>, out: &mut Vec<u8>) {
-        match *step {
-            Move::Look => self.holdings(time_ms).put(out),
-            Move::LastRanks => {
-                out.extend_from_slice(YES);
-                out.extend(self.group.decider.borrow().ranking.ends().flat_map(Rank::encode));
+    pub(super) fn answer_move(&self, id: TransactionId, time_ms: u64, step: &[u8], out: &mut Vec<u8>) {
+        match Move::decode(step) {
+            Some(Move::Look) => self.holdings(time_ms).put(out),
+            Some(Move::Export { round, bytes }) => self.export_round(id, round, bytes, out),
+            Some(Move::Own(bytes)) => match Aside::decode(bytes) {
+                Some(aside) => self.answer_aside(id, aside, out),
+                None => out.extend_from_slice(NEVER),
+            },
+            _ => out.extend_from_slice(NEVER),
+        }
+    }
+
+    fn answer_aside(&self, id: TransactionId, aside: Aside<'_>, out: &mut Vec<u8>) {
+        out.extend_from_slice(YES);
+        match aside {
+            Aside::LastRanks => out.extend(self.group.decider.borrow().ranking.ends().flat_map(Rank::encode)),
+            Aside::AwaitRanks(ends) => {
+                Rank::decode_all(ends).for_each(|end| self.group.decider.borrow_mut().ranking.follow(end))
             }
-            Move::AwaitRanks(ends) => {
-                Rank::decode_all(ends).for_each(|end| self.group.decider.borrow_mut().ranking.follow(end));
-                out.extend_from_slice(YES);
-            }
-            Move::Usages(bytes) => {
-                self.eviction.usages(|usages| usages.merge(bytes, &self.tuning));
-                out.extend_from_slice(YES);
-            }
-            Move::Export { round, bytes } => self.export_round(id, round, bytes, out),
-            Move::Watch { shift_ms, watches } => {
+            Aside::Usages(bytes) => _ = self.eviction.usages(|usages| usages.merge(bytes, &self.tuning)),
+            Aside::Watch { shift_ms, watches } => {
                 self.group.arriving_watches.replace(Some((id, watches.to_vec(), shift_ms)));
-                out.extend_from_slice(YES);
-            }
-            Move::Give { .. } | Move::Take { .. } | Move::TakeByDatabase { .. } | Move::Fill { .. } => {
-                out.extend_from_slice(NEVER)
             }
         }
     }
@@ -188,6 +183,9 @@ impl Kv {
     fn holdings(&self, time_ms: u64) -> Holdings {
         let moves = self.databases.moves.as_ref();
         let arrival = moves.and_then(|moves| moves.arrival.as_ref());
+        let watches = &self.group.export.borrow().as_ref().map_or_else(Vec::new, |export| {
+            self.group.watches.borrow().in_slots(&export.slots, WATCH_BYTES_MAX)
+        });
         Holdings {
             version: self.range_version(),
             slots: self.slots(),
@@ -195,13 +193,10 @@ impl Kv {
             ahead_ms: self.databases.ahead_ms,
             drawn: self.databases.drawn,
             bytes: self.counts.bytes().max(self.counts.len() as u64 * UNWEIGHED_KEY_BYTES),
-            has_records: !self.databases.ledger.records.is_empty(),
+            has_records: !self.databases.ledger.records().is_empty(),
             has_hidden_keys: moves
                 .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),
-            arrived: arrival.map(|arrival| arrival.sums()).unwrap_or_default(),
-            watches: self.group.export.borrow().as_ref().map_or_else(Vec::new, |export| {
-                self.group.watches.borrow().in_slots(&export.slots, WATCH_BYTES_MAX)
-            }),
+            own: Own { arrived: arrival.map(|arrival| arrival.sums()).unwrap_or_default(), watches }.encode(),
         }
     }
 

@@ -1,14 +1,15 @@
 //! The steps of a slot move between two machines. The key `b` is in the lower half of the slots, and `d` in the upper one.
 
+use net::steps::{Claim, Step, StepAction};
 use raft::EntryId;
-use redis::cross_group::{Change, Claim, Step, StepAction};
+use redis::cross_group::Change;
 use redis::pack::put_number;
 use redis::{Command, Parts, Redirect};
 
-use super::steps::Left;
 use super::*;
 use crate::kv::tests::fixture::FakeCluster;
 use node::compat::{Progress, StateMachine};
+use node::moves::steps::Left;
 
 const UPPER: Range<u16> = 8192..SLOT_COUNT;
 const FILL: &[u8] = b"for n = 1, 3000 do redis.call('rpush', KEYS[1], 'element' .. n) end";
@@ -41,10 +42,17 @@ fn ask(kv: &mut Kv, nonce: u64, step: &Move<'_>) -> Vec<u8> {
 /// Sends the keys of the upper slots. Returns the number of rounds.
 fn copy(giver: &mut Kv, taker: &mut Kv, nonce: u64) -> u64 {
     assert_eq!(
-        ask(giver, nonce, &Move::Give { version: giver.range_version(), slots: UPPER, with_code: false }),
+        ask(giver, nonce, &Move::Give { version: giver.range_version(), slots: UPPER, with_keyless: false }),
         YES
     );
-    assert_eq!(ask(taker, nonce, &Move::Take { version: taker.range_version(), slots: UPPER }), YES);
+    assert_eq!(
+        ask(
+            taker,
+            nonce,
+            &Move::Take { version: taker.range_version(), slots: UPPER, outlives_flush: false }
+        ),
+        YES
+    );
     let is_last = |round: &u64| {
         let answer = ask(giver, nonce, &Move::Export { round: *round, bytes: 10_000 });
         let (left, records) = Left::split(&answer).unwrap();
@@ -55,8 +63,12 @@ fn copy(giver: &mut Kv, taker: &mut Kv, nonce: u64) -> u64 {
 }
 
 fn prepare(giver: &mut Kv, taker: &mut Kv, nonce: u64) {
-    let handing =
-        Handing { id: id(nonce), slots: UPPER, drawn: giver.drawn(), sums: taker.holdings(0).arrived };
+    let handing = Handing {
+        id: id(nonce),
+        slots: UPPER,
+        drawn: giver.drawn(),
+        sums: Own::decode(&taker.holdings(0).own).unwrap().arrived,
+    };
     let mut body = Vec::new();
     Claim { is_whole: true, ..Claim::default() }.put(&mut body);
     put_number(&mut body, 0);
@@ -136,7 +148,10 @@ fn no_late_step_changes_what_a_prepared_move_relies_on() {
     let (giver, taker) = (&mut one.groups[0], &mut other.groups[0]);
     let round = copy(giver, taker, 1) + 1;
     prepare(giver, taker, 1);
-    assert_eq!(ask(taker, 2, &Move::Take { version: taker.range_version(), slots: UPPER }), NEVER);
+    assert_eq!(
+        ask(taker, 2, &Move::Take { version: taker.range_version(), slots: UPPER, outlives_flush: false }),
+        NEVER
+    );
     assert_eq!(ask(taker, 1, &Move::Fill { round, shift_ms: 0, records: &[] }), NEVER);
     commit([giver, taker], 1);
     assert_eq!(other.line("GET d"), "$1\r\n1\r\n");

@@ -11,10 +11,11 @@ use redis::{
 };
 
 use crate::kv::Kv;
-use crate::transactions::Coordinator;
+use crate::transactions::Context;
 use node::app::{Cost, Intake, Verdict};
 use node::base::level::Level;
 use node::compat::{Applied, Decided, StateMachine};
+use node::transactions::Transactions;
 
 /// A view whose every answer a test may choose.
 pub(crate) struct FakeView {
@@ -106,7 +107,7 @@ pub(crate) struct FakeCluster {
     pub session: Session,
     pub groups: Vec<Kv>,
     pub closed: bool,
-    pub coordinator: Option<Rc<Coordinator>>,
+    pub transactions: Option<(Transactions, Rc<Context>)>,
     pub mishap: Option<super::spanning::Mishap>,
     /// The time that each step of a transaction takes, the count of the steps, and the bytes of those that are logged.
     pub round_trip: Duration,
@@ -125,7 +126,7 @@ impl FakeCluster {
             session,
             groups,
             closed: false,
-            coordinator: None,
+            transactions: None,
             mishap: None,
             round_trip: Duration::ZERO,
             steps: 0,

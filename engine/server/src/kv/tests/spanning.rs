@@ -3,16 +3,18 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::steps::{ACROSS, Claim, Step, StepAction, TransactionId, answers};
 use raft::{GroupId, Term, Time};
-use redis::cross_group::{ACROSS, Claim, Step, StepAction, TransactionId, answers, lock_number};
+use redis::cross_group::lock_number;
 use redis::{Asked, Command, Gather, Keyspace, Parts, Plan, Redirect, Request, Way};
 use runtime::SocketId;
 use runtime::pulse::{self, Pulse};
 
 use super::fixture::{FakeCluster, carry_out};
-use crate::transactions::{Company, Coordinator, Item, Link, Output, Transaction};
+use crate::transactions::{Carrier, Company, Context, Item, Output};
 use node::app::{App, Arrival, Locks, Passage};
 use node::request::{Kind, Outcome, Purpose, Sponsor, Ticket};
+use node::transactions::{Coordinator, Outgoing, Transactions};
 
 /// What goes wrong in the next transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,8 +44,9 @@ impl FakeCluster {
         let mut cluster = FakeCluster::new(groups, Redirect::Proxy).at_level(3);
         cluster.groups.iter().for_each(|kv| _ = kv.open(Term(1)));
         cluster.view.spans = true;
-        cluster.coordinator =
-            Some(Rc::new(Coordinator::new(cluster.view.map.into(), 0, 20_000, Box::new(|_| None))));
+        let coordinator = Coordinator::new(cluster.view.map.into(), 0, 20_000);
+        cluster.transactions =
+            Some((Transactions::new(coordinator), Rc::new(Context::new(Box::new(|_| None)))));
         cluster
     }
 
@@ -87,39 +90,33 @@ impl FakeCluster {
     }
 
     fn coordinate(&mut self, items: Vec<Item>, gather: &mut Gather) {
-        let shard = self.coordinator.clone().unwrap();
+        let (mut transactions, shard) = self.transactions.take().unwrap();
         shard.tuning.set(self.groups[0].tuning);
-        let link = Link::new(&shard, 1, TransactionId::default(), Sponsor::Clients);
-        let transaction = Transaction::of(Rc::clone(&link), items, Duration::from_secs(1));
+        transactions.start(0, Sponsor::Clients, |link| {
+            Carrier::new(link, &shard).carry(items, Duration::from_secs(1))
+        });
         let pulse = Pulse::new(|| pulse::duration_of(pulse::counted(), pulse::UNIT), pulse::UNITS_PER_LOOK);
-        let (may_retry, is_killed) = (self.mishap.is_some(), self.mishap == Some(Mishap::KillAndLostRelease));
-        let advance = |transaction: Transaction| {
-            pulse.task(move || {
-                is_killed.then(pulse::kill_next);
-                transaction.advance()
-            })
-        };
-        let mut task = Some(advance(transaction));
-        while let Some(mut running) = task {
+        let may_retry = self.mishap.is_some();
+        while transactions.count() > 0 {
             pulse.begin_turn();
-            task = match running.resume() {
-                None => Some(running),
-                Some(rest) => rest.map(advance),
-            };
+            transactions.advance(&pulse, 0, |_| ());
+            if self.mishap == Some(Mishap::KillAndLostRelease) {
+                transactions.kill_scripts();
+            }
+            for Outgoing { id, kind, bytes, .. } in transactions.coordinator.take_outgoing() {
+                let is_lost = self.mishap.take_if(|mishap| mishap.strikes(&bytes)).is_some();
+                self.steps += 1;
+                self.logged_bytes += if kind == Kind::Write { bytes.len() } else { 0 };
+                transactions.coordinator.now.update(|now| now + self.round_trip);
+                let answer = self.lead(id.group, kind, bytes);
+                transactions.hear(
+                    id,
+                    Outcome::Done,
+                    if is_lost { answers::NEVER.into() } else { answer.into() },
+                );
+            }
             for output in shard.outputs.take() {
                 match output {
-                    Output::Step(ticket, kind, _, bytes) => {
-                        let is_lost = self.mishap.take_if(|mishap| mishap.strikes(&bytes)).is_some();
-                        self.steps += 1;
-                        self.logged_bytes += if kind == Kind::Write { bytes.len() } else { 0 };
-                        shard.now.update(|now| now + self.round_trip);
-                        let answer = self.lead(ticket.group, kind, bytes);
-                        link.hear(
-                            ticket,
-                            Outcome::Done,
-                            if is_lost { answers::NEVER.to_vec() } else { answer },
-                        )
-                    }
                     Output::Answer(Ticket { purpose: Purpose::Part(part), .. }, Outcome::Done, bytes) => {
                         _ = gather.add_owned(part as usize, bytes)
                     }
@@ -130,6 +127,7 @@ impl FakeCluster {
             }
         }
         assert!(!self.groups.iter().any(Locks::is_any_held));
+        self.transactions = Some((transactions, shard));
     }
 
     fn lead(&mut self, group: GroupId, kind: Kind, mut step: Vec<u8>) -> Vec<u8> {
@@ -212,7 +210,7 @@ fn a_function_is_loaded_into_all_groups_or_none() {
 fn a_killed_script_does_not_run_in_the_next_attempt() {
     let mut cluster = FakeCluster::spanning(2);
     cluster.mishap = Some(Mishap::KillAndLostRelease);
-    let script = b"for n = 1, 100000 do end return redis.call('mset', 'a', 1, 'b', 1)";
+    let script = b"for n = 1, 1e7 do end return redis.call('mset', 'a', 1, 'b', 1)";
     let reply = cluster.run(&[b"EVAL", script, b"2", b"a", b"b"]);
     assert_eq!(String::from_utf8(reply).unwrap(), format!("-{}\r\n", redis::KILLED));
     assert!(cluster.mishap.is_none());

@@ -1,7 +1,6 @@
 //! The state that a replica has only while it leads. It is dropped as a whole when the replica steps down.
 
 mod cold;
-mod parked;
 
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use raft::{NodeId, Term, Time};
 
 use crate::app::Obstacle;
 use crate::request::ReplyTo;
+use crate::transactions::Parked;
 pub(crate) use cold::{ColdLanes, Warmth, lane_of};
-pub(crate) use parked::Parked;
 
 /// The state of one leadership.
 #[derive(Default)]

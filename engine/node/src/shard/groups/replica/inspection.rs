@@ -18,6 +18,11 @@ impl Replica {
         );
         assert!(!self.reads.has_tentative(), "no answer leaves before its lease is checked");
         self.leader.iter().for_each(|leader| leader.parked().check());
+        if self.has_locks() && !self.is_busy() {
+            // A failed assertion must not count as a panic of the machine.
+            let checked = self.machine.with_locks(|locks| snapshot::caught(|| locks.check()));
+            checked.transpose().expect("the transactions keep their invariants");
+        }
     }
 
     /// The counts that must be zero once no client waits for anything.

@@ -55,7 +55,7 @@ use runtime::pulse::Pulse;
 use runtime::{Buffer, Disk};
 
 use self::states::{NextEntries, Readiness, TaskState};
-use super::leader::{Leader, LockTable, Parked};
+use super::leader::{Leader, LockTable};
 use super::router::{Gate, Router, Target};
 use crate::app::Conditions;
 use crate::base::level::REQUEST_IDS;
@@ -65,6 +65,7 @@ use crate::request::{Outcome, ReplyTo, RequestHead, Routing};
 use crate::shard::answers::Answers;
 use crate::shard::peers::Sender;
 use crate::shard::turn::Turn;
+use crate::transactions::Parked;
 use decisions::Decisions;
 use deferred_reads::DeferredReads;
 use feed::Feed;

@@ -7,27 +7,25 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::ranges::{RangeVersion, Ranges};
+use net::steps::answers::{NEVER, YES};
+use net::steps::{Claim, Grant, Step, StepAction, TransactionId};
 use raft::{GroupId, Time};
-use redis::cross_group::answers::{NEVER, YES};
-use redis::cross_group::{Claim, Grant, Need, Needs, Step, StepAction, TransactionId, for_each_loan};
 use runtime::SocketId;
 
-use super::Coordinator;
-use node::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
+use super::coordinator::Coordinator;
+use crate::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
 
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
 
-/// A slot move takes a round at least this often, and so finds out when it is to end.
-const PACED_WAIT_MAX: Duration = Duration::from_secs(1);
-
 /// Names a step for its answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StepId {
-    /// The transaction's number on its shard. 0: the answer is dropped.
-    pub(crate) number: u32,
+pub struct StepId {
+    /// The transaction's number on its coordinator. 0: the answer is dropped.
+    pub number: u32,
     pub(super) round: u16,
-    pub(crate) group: GroupId,
+    /// The group that is asked.
+    pub group: GroupId,
     /// The connection that counts as the writer of the step's changes.
     pub(super) writer: SocketId,
     sponsor: Sponsor,
@@ -35,12 +33,12 @@ pub(crate) struct StepId {
 
 impl StepId {
     /// That of a step whose answer is dropped.
-    pub(super) fn dropped(group: GroupId) -> StepId {
+    pub(crate) fn dropped(group: GroupId) -> StepId {
         StepId { number: 0, round: 0, group, writer: SocketId::NONE, sponsor: Sponsor::Cluster }
     }
 
     /// Where the answer goes.
-    pub(crate) fn reply_to(self) -> ReplyTo {
+    pub fn reply_to(self) -> ReplyTo {
         ReplyTo::Client(Ticket::new(
             self.writer,
             self.number.into(),
@@ -49,7 +47,7 @@ impl StepId {
     }
 
     /// The step that an answer is for, if it is for one.
-    pub(crate) fn of(ticket: Ticket) -> Option<StepId> {
+    pub fn of(ticket: Ticket) -> Option<StepId> {
         let Purpose::Step { round, group, sponsor } = ticket.purpose else { return None };
         Some(StepId { number: ticket.reply.try_into().ok()?, round, group, writer: ticket.socket, sponsor })
     }
@@ -57,20 +55,21 @@ impl StepId {
 
 /// Why an attempt has ended without effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub enum Trouble {
     /// A grant has ended, or what it has brought does not hold any more.
     Lost,
     /// A lock was not granted in time.
     Slow,
-    /// Its requests take too much to share a transaction.
+    /// Its work is too much to share a transaction.
     Heavy,
     /// A step has failed.
     Failed(Outcome),
 }
 
 /// A step's answer, or its failure.
-pub(super) type Answer = Result<Vec<u8>, Outcome>;
-pub(super) type Answers = BTreeMap<GroupId, Answer>;
+pub type Answer = Result<Vec<u8>, Outcome>;
+/// Those of a round.
+pub type Answers = BTreeMap<GroupId, Answer>;
 
 /// What an answer means, if it is not a yes.
 pub(super) fn trouble_of(answer: &Answer) -> Option<Trouble> {
@@ -90,62 +89,67 @@ struct Round {
 }
 
 /// The state of one transaction.
-pub(crate) struct Link {
-    pub(super) shard: Rc<Coordinator>,
+pub struct Link {
+    /// That of its shard.
+    pub coordinator: Rc<Coordinator>,
     number: u32,
-    pub(crate) sponsor: Sponsor,
-    pub(crate) id: Cell<TransactionId>,
+    /// For whom it works.
+    pub sponsor: Sponsor,
+    /// That of the present attempt.
+    pub id: Cell<TransactionId>,
     round: RefCell<Round>,
     /// The ranges that the present attempt goes by.
-    pub(super) ranges: RefCell<Ranges>,
+    pub ranges: RefCell<Ranges>,
     /// What it has claimed of each group.
-    pub(super) claims: RefCell<BTreeMap<GroupId, Claim>>,
+    pub claims: RefCell<BTreeMap<GroupId, Claim>>,
     /// The grants that it has not used.
     pub(super) grants: RefCell<BTreeMap<GroupId, u64>>,
     renewed_at: Cell<Time>,
     /// The groups at which this attempt has failed, or has waited too long for a lock.
-    pub(super) hindering: RefCell<Vec<GroupId>>,
+    pub hindering: RefCell<Vec<GroupId>>,
     /// An entry of this attempt may be in a log.
     has_written: Cell<bool>,
     /// From its Commits on: its only connection, if that may not want to hear of its own changes.
-    pub(super) writer: Cell<SocketId>,
+    pub writer: Cell<SocketId>,
     /// Its requests have their answers.
-    pub(crate) has_answered: Cell<bool>,
+    pub has_answered: Cell<bool>,
     /// It may be able to go on.
-    pub(crate) is_due: Cell<bool>,
+    pub(super) is_due: Cell<bool>,
     /// Its task has paused in [`Link::block_on`], and need not go on before it is due.
-    pub(crate) is_blocked: Cell<bool>,
-    /// The bytes that it has moved, for which it waits until the pace allows them.
-    pub(crate) unpaced_bytes: Cell<u64>,
+    pub(super) is_blocked: Cell<bool>,
 }
 
 impl Link {
-    pub(crate) fn new(shard: &Rc<Coordinator>, number: u32, id: TransactionId, sponsor: Sponsor) -> Rc<Link> {
+    pub(super) fn new(
+        coordinator: &Rc<Coordinator>,
+        number: u32,
+        id: TransactionId,
+        sponsor: Sponsor,
+    ) -> Rc<Link> {
         Rc::new(Link {
-            shard: Rc::clone(shard),
+            coordinator: Rc::clone(coordinator),
             number,
             sponsor,
             id: Cell::new(id),
             round: RefCell::default(),
-            ranges: shard.ranges.clone(),
+            ranges: coordinator.ranges.clone(),
             claims: RefCell::default(),
             grants: RefCell::default(),
-            renewed_at: shard.now.clone(),
+            renewed_at: coordinator.now.clone(),
             hindering: RefCell::default(),
             has_written: Cell::new(false),
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
             is_due: Cell::new(true),
             is_blocked: Cell::new(false),
-            unpaced_bytes: Cell::new(0),
         })
     }
 
     /// Takes the answer to a step.
-    pub(crate) fn hear(&self, ticket: StepId, outcome: Outcome, bytes: Vec<u8>) {
+    pub(super) fn hear(&self, ticket: StepId, outcome: Outcome, bytes: Vec<u8>) {
         let round = &mut *self.round.borrow_mut();
         if ticket.round != round.number || round.missing == 0 {
-            return self.shard.hear_late(ticket, &bytes);
+            return self.coordinator.hear_late(ticket, &bytes);
         }
         let granted = Grant::split(&bytes).filter(|(grant, _)| grant.id == self.id.get());
         self.grants.borrow_mut().extend(granted.map(|(grant, _)| (ticket.group, grant.number)));
@@ -157,7 +161,7 @@ impl Link {
     }
 
     /// Renews the grants if that is due, and lets the transaction look at the time.
-    pub(crate) fn tick(&self) {
+    pub(super) fn tick(&self) {
         self.is_due.set(true);
         if self.now() >= self.renewed_at.get() + RENEWAL {
             self.renewed_at.set(self.now());
@@ -167,34 +171,38 @@ impl Link {
         }
     }
 
-    pub(super) fn now(&self) -> Time {
-        self.shard.now.get()
+    /// The time of this turn.
+    pub fn now(&self) -> Time {
+        self.coordinator.now.get()
     }
 
-    pub(super) fn tell(&self, group: GroupId, action: StepAction<'_>) {
-        self.shard.tell(group, self.id.get(), action);
+    /// Sends a step whose answer is dropped.
+    pub fn tell(&self, group: GroupId, action: StepAction<'_>) {
+        self.coordinator.tell(group, self.id.get(), action);
     }
 
-    pub(super) fn grant(&self, group: GroupId) -> u64 {
+    /// The number of its grant in a group, or 0.
+    pub fn grant(&self, group: GroupId) -> u64 {
         self.grants.borrow().get(&group).copied().unwrap_or(0)
     }
 
     /// Adds a step to the round. A round has one for each group at most.
-    pub(super) fn ask(&self, group: GroupId, action: StepAction<'_>) {
+    pub fn ask(&self, group: GroupId, action: StepAction<'_>) {
         self.ask_at(0, group, action);
     }
 
-    pub(super) fn ask_at(&self, time_ms: u64, group: GroupId, action: StepAction<'_>) {
+    /// The same for a step with a time.
+    pub fn ask_at(&self, time_ms: u64, group: GroupId, action: StepAction<'_>) {
         let step = Step { time_ms, id: self.id.get(), action };
         self.has_written.set(self.has_written.get() || step.is_write());
         // A range does not change under a grant.
         let is_first = matches!(step.action, StepAction::Lock { grant: 0, .. });
         let version = if is_first { self.ranges.borrow().version(group) } else { RangeVersion::ANY };
-        self.shard.send(self.ticket(group), &step, version);
+        self.coordinator.send(self.ticket(group), &step, version);
     }
 
     /// Has the round wait for one more answer.
-    pub(super) fn ticket(&self, group: GroupId) -> StepId {
+    pub fn ticket(&self, group: GroupId) -> StepId {
         let round = &mut *self.round.borrow_mut();
         round.missing += 1;
         StepId {
@@ -222,19 +230,19 @@ impl Link {
     }
 
     /// The answers of the round, up to one that `ends` it.
-    pub(super) async fn answers(&self, ends: impl Fn(&Answer) -> bool) -> Answers {
+    pub async fn answers(&self, ends: impl Fn(&Answer) -> bool) -> Answers {
         self.wait(Time::NEVER, ends).await;
         self.end_round()
     }
 
     /// The answers of the round, if each is a yes.
-    pub(super) async fn consent(&self) -> Result<Answers, Trouble> {
+    pub async fn consent(&self) -> Result<Answers, Trouble> {
         let answers = self.answers(|answer| trouble_of(answer).is_some()).await;
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
     }
 
     /// Awaits something from within a call that cannot return meanwhile, by pausing the task. `None`: the task is being dropped.
-    pub(super) fn block_on<R>(&self, future: impl Future<Output = R>) -> Option<R> {
+    pub fn block_on<R>(&self, future: impl Future<Output = R>) -> Option<R> {
         let mut future = std::pin::pin!(future);
         loop {
             if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -247,46 +255,39 @@ impl Link {
         }
     }
 
-    /// Waits until its shard's pace allows for `bytes` that it has moved. Replicas go first, but only for a while.
-    pub(super) async fn keep_pace(&self, bytes: usize) {
-        let until = self.now() + PACED_WAIT_MAX;
-        self.unpaced_bytes.set(bytes as u64);
-        let is_over = || self.unpaced_bytes.get() == 0 || self.now() >= until;
-        std::future::poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
-        self.unpaced_bytes.set(0);
+    /// Has its shard run it again.
+    pub fn wake(&self) {
+        self.is_due.set(true);
     }
 
-    /// Sleeps until the first [tick](Link::tick) after a time.
-    pub(super) async fn sleep(&self, time: Duration) {
+    /// Sleeps until the first tick after a time.
+    pub async fn sleep(&self, time: Duration) {
         let until = self.now() + time;
         std::future::poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     /// Sleeps between two attempts, unless slots move meanwhile. The next attempt goes by the newest ranges.
-    pub(super) async fn pause(&self, time: Duration) {
+    pub async fn pause(&self, time: Duration) {
         let until = self.now() + time;
-        let is_over = || self.now() >= until || self.ranges != self.shard.ranges;
+        let is_over = || self.now() >= until || self.ranges != self.coordinator.ranges;
         std::future::poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
-        self.ranges.replace(self.shard.ranges.borrow().clone());
+        self.ranges.replace(self.coordinator.ranges.borrow().clone());
     }
 
-    /// Sends one round of Locks. It returns each group's needs and answer. After [`Trouble::Slow`] the round goes on.
-    pub(super) async fn lock(
+    /// Sends one round of Locks, each with a claim and the application's needs. It returns each group's needs and answer. After [`Trouble::Slow`] the round goes on.
+    pub async fn lock(
         &self,
-        needs: &mut Needs,
+        round: Vec<(GroupId, Claim, Vec<u8>)>,
         is_shared: bool,
         patience: Duration,
-    ) -> Result<Vec<Lent>, Trouble> {
+    ) -> Result<Vec<Granted>, Trouble> {
         let (mut asked, mut until) = (Vec::new(), Time::NEVER);
-        for (group, claim, needs) in needs.take_round() {
+        for (group, claim, needs) in round {
             let grant = self.grant(group);
             if grant == 0 || !claim.is_empty() {
                 until = self.now() + patience;
             }
-            let mut claims = self.claims.borrow_mut();
-            let all = claims.entry(group).or_default();
-            all.is_whole |= claim.is_whole;
-            all.numbers.extend_from_slice(&claim.numbers);
+            self.claims.borrow_mut().entry(group).or_default().append(&claim);
             self.ask(group, StepAction::Lock { grant, claim: Claim { is_shared, ..claim }, needs: &needs });
             asked.push((group, needs));
         }
@@ -297,12 +298,12 @@ impl Link {
         }
         let answers = self.consent().await?.into_iter().zip(asked);
         Ok(answers
-            .map(|((group, answer), (_, needs))| Lent { group, needs, answer: answer.unwrap_or_default() })
+            .map(|((group, answer), (_, needs))| Granted { group, needs, answer: answer.unwrap_or_default() })
             .collect())
     }
 
     /// Gives the grants back, and so proves that all have held until now.
-    pub(super) async fn release(&self) -> Result<(), Trouble> {
+    pub async fn release(&self) -> Result<(), Trouble> {
         self.grants
             .take()
             .into_iter()
@@ -314,7 +315,7 @@ impl Link {
     }
 
     /// Waits for the rest of a slow round, and keeps no lock meanwhile.
-    pub(super) async fn wait_without_locks(&self) -> Trouble {
+    pub async fn wait_without_locks(&self) -> Trouble {
         loop {
             self.grants
                 .take()
@@ -327,39 +328,27 @@ impl Link {
     }
 
     /// Ends the present attempt in all of its groups, and takes the id of a new one.
-    pub(super) fn begin_anew(&self) {
+    pub fn begin_anew(&self) {
         let end = if self.has_written.take() { StepAction::Abort } else { StepAction::Release { grant: 0 } };
         self.claims.take().into_keys().for_each(|group| self.tell(group, end.clone()));
         self.grants.take();
         self.hindering.take();
         self.end_round();
-        self.ranges.replace(self.shard.ranges.borrow().clone());
-        let nonce = self.shard.last_nonce.replace(self.shard.last_nonce.get() + 1);
-        self.id.set(TransactionId { nonce, ..self.id.get() });
+        self.ranges.replace(self.coordinator.ranges.borrow().clone());
+        self.id.set(TransactionId { nonce: self.coordinator.draw_nonce(), ..self.id.get() });
     }
 }
 
 /// A group's answer to a Lock.
-pub(super) struct Lent {
-    pub(super) group: GroupId,
-    pub(super) needs: Vec<u8>,
-    pub(super) answer: Vec<u8>,
+#[derive(Debug)]
+pub struct Granted {
+    /// The group.
+    pub group: GroupId,
+    /// What the Lock has asked for.
+    pub needs: Vec<u8>,
+    /// The [`Grant`], and behind it what the group has lent.
+    pub answer: Vec<u8>,
 }
 
 /// An answer is malformed.
-pub(super) const MALFORMED: Trouble = Trouble::Failed(Outcome::NotKnown);
-
-impl Lent {
-    pub(super) fn grant(&self) -> Result<Grant, Trouble> {
-        Ok(Grant::split(&self.answer).ok_or(MALFORMED)?.0)
-    }
-
-    /// Gives each need with its loan to `take`, and returns the needs that are left.
-    pub(super) fn loans(
-        &self,
-        mut take: impl FnMut(Need<'_>, &[u8]) -> Option<()>,
-    ) -> Result<&[u8], Trouble> {
-        let (_, loans) = Grant::split(&self.answer).ok_or(MALFORMED)?;
-        for_each_loan(&self.needs, loans, &mut take).ok_or(MALFORMED)
-    }
-}
+pub const MALFORMED: Trouble = Trouble::Failed(Outcome::NotKnown);

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use redis::cross_group::{Claim, TransactionId};
+use net::steps::{Claim, TransactionId};
 
-use node::app::{LockCounts, Passage};
+use crate::app::{LockCounts, Passage};
 
 /// A grant lapses after this many reviews without a step of its coordinator.
 const SILENT_REVIEWS_MAX: u32 = 10;
@@ -96,9 +96,7 @@ impl Table {
         };
         if waits || claimant == Claimant::Transaction && self.waiting.iter().any(is_ahead) {
             if !is_stuck {
-                let mut wanted = claim.clone();
-                wanted.numbers.sort_unstable();
-                self.waiting.push((id, wanted));
+                self.waiting.push((id, claim.clone().sorted()));
             }
             return Err(Passage::Waits { age_ms: id.age_ms, is_stuck });
         }
@@ -125,6 +123,26 @@ impl Table {
         }
     }
 
+    /// Asserts what holds between two requests.
+    pub(super) fn check(&self) {
+        for (id, holder) in &self.holders {
+            let mut earlier = self.holders.range(..id).map(|(_, other)| other);
+            assert!(
+                !earlier.clone().any(|other| other.claim.excludes(&holder.claim)),
+                "no key has two holders"
+            );
+            assert!(
+                holder.grant == 0 || earlier.all(|other| other.grant != holder.grant),
+                "a grant names one holder"
+            );
+            assert!(
+                holder.grant > 0 || holder.prepared.is_some(),
+                "only a prepared holder outlives its leader"
+            );
+            assert!(!holder.claim.is_shared || holder.prepared.is_none(), "a reader prepares nothing");
+        }
+    }
+
     /// Lets the grants of silent coordinators lapse, and counts the locked keys.
     pub(super) fn review(&mut self) -> LockCounts {
         let before = self.holders.len();
@@ -134,7 +152,7 @@ impl Table {
         let mut counts = LockCounts::default();
         for holder in self.holders.values_mut() {
             (holder.reviews, holder.silent_reviews) = (holder.reviews + 1, holder.silent_reviews + 1);
-            let keys = holder.claim.numbers.len() as u64 + u64::from(holder.claim.is_whole);
+            let keys = holder.claim.count() as u64;
             counts.keys += keys;
             counts.stuck_keys += if holder.silent_reviews >= STUCK_REVIEWS { keys } else { 0 };
             let worked_ms = holder.worked_ms.saturating_add(u64::from(holder.reviews) * REVIEW_MS);

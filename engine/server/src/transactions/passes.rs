@@ -10,9 +10,9 @@ use redis::notice::Tuning;
 use runtime::pulse;
 
 use super::attempts::give_back;
-use super::link::{Lent, Link, MALFORMED, Trouble};
-use super::{Company, Coordinator, Item, Output};
+use super::{Carrier, Company, Context, Item, Output};
 use node::request::Outcome;
+use node::transactions::{Granted, MALFORMED, Trouble};
 
 /// From this pass on, the requests before the first miss commit, and the others go to a later transaction.
 const SHARED_PASSES: u32 = 5;
@@ -51,7 +51,7 @@ impl From<Trouble> for Failure {
 
 /// Locks and borrows for one attempt.
 pub(super) struct Fetcher<'l> {
-    link: &'l Link,
+    link: &'l Carrier,
     patience: Duration,
     /// The attempt has begun with one command.
     is_alone: bool,
@@ -61,17 +61,16 @@ pub(super) struct Fetcher<'l> {
 }
 
 impl<'l> Fetcher<'l> {
-    pub(super) fn new(link: &'l Link, patience: Duration, is_alone: bool) -> Fetcher<'l> {
+    pub(super) fn new(link: &'l Carrier, patience: Duration, is_alone: bool) -> Fetcher<'l> {
         Fetcher { link, patience, is_alone, waited: Cell::default(), failure: RefCell::default() }
     }
 
     /// Locks and borrows all that is needed.
     async fn fetch_all(&self, borrowed: &Borrowed<'_>) -> Result<(), Failure> {
         while !borrowed.needs.borrow().is_empty() {
-            let (began, bytes_before, mut needs) = (self.link.now(), borrowed.bytes(), borrowed.needs.take());
-            let lent = self.link.lock(&mut needs, false, self.patience).await?;
-            borrowed.needs.replace(needs);
-            for Lent { group, needs, answer } in lent {
+            let (began, bytes_before) = (self.link.now(), borrowed.bytes());
+            let round = borrowed.needs.borrow_mut().take_round();
+            for Granted { group, needs, answer } in self.link.lock(round, false, self.patience).await? {
                 borrowed.take_answer(group, needs, answer).ok_or(MALFORMED)?;
             }
             self.waited.update(|waited| waited + self.link.now().saturating_sub(began));
@@ -109,10 +108,10 @@ impl Fetch for Fetcher<'_> {
 }
 
 /// A shard's compiled scripts while one transaction uses them.
-pub(super) struct HeldDecider<'l>(&'l Coordinator, Option<Box<Decider>>);
+pub(super) struct HeldDecider<'l>(&'l Context, Option<Box<Decider>>);
 
 impl<'l> HeldDecider<'l> {
-    fn take(shard: &'l Coordinator) -> HeldDecider<'l> {
+    fn take(shard: &'l Context) -> HeldDecider<'l> {
         let mut decider = shard.deciders.borrow_mut().pop().unwrap_or_default();
         (decider.tuning, decider.receivers) = (shard.tuning.get(), shard.receivers.clone());
         HeldDecider(shard, Some(decider))
@@ -134,7 +133,7 @@ impl Drop for HeldDecider<'_> {
 
 /// The passes of one attempt.
 pub(super) struct Run<'l> {
-    link: &'l Link,
+    link: &'l Carrier,
     /// The errors of the requests that later passes leave out, by their places.
     pub(super) refused: BTreeMap<usize, String>,
     /// The counts of the last pass's calls.
@@ -144,7 +143,7 @@ pub(super) struct Run<'l> {
 }
 
 impl<'l> Run<'l> {
-    pub(super) fn new(link: &'l Link, items: &[Item]) -> Run<'l> {
+    pub(super) fn new(link: &'l Carrier, items: &[Item]) -> Run<'l> {
         let killed = (0..items.len()).filter(|place| items[*place].is_killed);
         let refused = killed.map(|place| (place, redis::KILLED.to_owned())).collect();
         Run { link, refused, calls: None, decider: None }

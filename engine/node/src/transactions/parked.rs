@@ -87,7 +87,7 @@ impl Parked {
     }
 
     /// Drops the requests of a node that will send them again.
-    pub(super) fn drop_node(&mut self, node: NodeId) {
+    pub(crate) fn drop_node(&mut self, node: NodeId) {
         if !runtime::mutant!("locks.parked_outlives_fence") {
             self.requests.retain(|(_, request)| source_of(request.head.reply_to).0 != Some(node));
             self.ages.retain(|(other, _), _| *other != Some(node));

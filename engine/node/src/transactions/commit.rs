@@ -1,18 +1,31 @@
 //! All or nothing. A transaction is committed once each of its groups has committed its Prepare, and aborted once one of them
 //! never will. Commit and Abort only tell the groups so, and any node can send them.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
+use net::pack;
+use net::steps::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
+use net::steps::{StepAction, encode_groups};
 use raft::GroupId;
-use redis::cross_group::answers::{COMMITTED, FORGOTTEN, NEVER, YES};
-use redis::cross_group::{Changes, Clocks, Copied, Need, Needs, StepAction, Window, encode_groups};
-use redis::pack;
 
-use super::link::{Answer, Link, MALFORMED, Trouble, trouble_of};
-use node::request::Outcome;
+use super::ledger::BODY;
+use super::link::{Answer, Link, Trouble, trouble_of};
+use crate::request::Outcome;
+
+/// What a transaction changes.
+#[derive(Debug, Default)]
+pub struct Writes {
+    /// The application's bytes for each group in which something changes.
+    pub by_group: BTreeMap<GroupId, Vec<u8>>,
+    /// The most that they add to the size of a key.
+    pub growth: u64,
+    /// A full disk takes them.
+    pub only_removes: bool,
+}
 
 /// What is known of a transaction that has not surely failed.
-pub(super) enum Verdict {
+#[derive(Debug)]
+pub enum Verdict {
     /// It is committed, in these groups.
     Committed(Vec<GroupId>),
     /// No group is prepared for long any more, and they do not remember how it ended.
@@ -21,46 +34,55 @@ pub(super) enum Verdict {
     Open,
 }
 
-/// Has each group that the transaction has locked prepare its changes.
-pub(super) async fn prepare(
+/// Has each group that the transaction has locked prepare its changes. `time_in` gives the transaction's time in the terms of a group,
+/// and how far that is ahead of the wall clock.
+///
+/// # Errors
+/// The transaction is surely not committed.
+pub async fn prepare(
     link: &Link,
-    clocks: &Clocks,
-    mut changes: Changes,
-    only_removes: bool,
+    mut writes: Writes,
+    time_in: impl Fn(GroupId) -> (u64, u64),
 ) -> Result<Verdict, Trouble> {
-    for copied in &changes.copied {
-        copy(link, *copied).await?;
-    }
-    let mut claims = link.claims.borrow().clone();
-    runtime::mutant!("borrowing.lender_does_not_prepare" => claims.retain(|group, _| changes.by_group.contains_key(group)));
-    let (groups, mut bodies) = (claims.keys().copied().collect::<Vec<_>>(), Vec::new());
+    let (mut claims, piece_bytes) = (link.claims.borrow().clone(), link.coordinator.piece_bytes);
+    runtime::mutant!("borrowing.lender_does_not_prepare" => claims.retain(|group, _| writes.by_group.contains_key(group)));
+    let mut bodies = Vec::new();
     for (group, claim) in claims {
-        let own = changes.by_group.remove(&group).unwrap_or_default();
-        let mut body =
-            Vec::with_capacity(32 + 8 * claim.numbers.len() + own.len().min(link.shard.piece_bytes));
+        let (own, (time_ms, ahead_ms)) = (writes.by_group.remove(&group).unwrap_or_default(), time_in(group));
+        let mut body = Vec::with_capacity(32 + 8 * claim.numbers.len() + own.len().min(piece_bytes));
         claim.put(&mut body);
-        pack::put_number(&mut body, clocks.ahead_of(group));
-        if body.len() + own.len() <= link.shard.piece_bytes {
+        pack::put_number(&mut body, ahead_ms);
+        if body.len() + own.len() <= piece_bytes {
             body.extend_from_slice(&own);
         } else {
             send_ahead(link, group, [&std::mem::take(&mut body), &own]).await?;
         }
-        bodies.push(body);
+        bodies.push((group, time_ms, body));
     }
-    runtime::mutant!("borrowing.undeclared_not_locked" => changes.by_group.clear());
-    assert!(changes.by_group.is_empty(), "a changed key is locked");
-    let (named, growth) = (&encode_groups(&groups), changes.growth);
-    for (&group, body) in groups.iter().zip(&bodies) {
-        let step =
-            StepAction::Prepare { grant: link.grant(group), growth, only_removes, groups: named, body };
-        link.ask_at(clocks.time_ms(group), group, step);
-    }
-    drop(bodies);
-    await_prepared(link, groups).await
+    runtime::mutant!("borrowing.undeclared_not_locked" => writes.by_group.clear());
+    assert!(writes.by_group.is_empty(), "a changed key is locked");
+    prepare_bodies(link, bodies, &writes).await
 }
 
-/// Waits for the answers to the Prepares of all groups.
-pub(super) async fn await_prepared(link: &Link, groups: Vec<GroupId>) -> Result<Verdict, Trouble> {
+/// Sends each of some ascending groups its Prepare, with its time and the end of its body, and waits for the votes.
+pub(crate) async fn prepare_bodies(
+    link: &Link,
+    bodies: Vec<(GroupId, u64, Vec<u8>)>,
+    &Writes { growth, only_removes, .. }: &Writes,
+) -> Result<Verdict, Trouble> {
+    let groups = Vec::from_iter(bodies.iter().map(|(group, ..)| *group));
+    assert!(groups.is_sorted(), "a Prepare names its groups by their runs");
+    let named = &encode_groups(&groups);
+    for (group, time_ms, body) in bodies {
+        let step = StepAction::Prepare {
+            grant: link.grant(group),
+            growth,
+            only_removes,
+            groups: named,
+            body: &body,
+        };
+        link.ask_at(time_ms, group, step);
+    }
     let is_in_doubt =
         |answer: &Answer| *answer == Err(Outcome::Unknown) && !runtime::mutant!("commit.aborts_on_time_out");
     let refusal = |answer: &Answer| trouble_of(answer).filter(|_| !is_in_doubt(answer));
@@ -73,7 +95,11 @@ pub(super) async fn await_prepared(link: &Link, groups: Vec<GroupId>) -> Result<
     }
 }
 
-async fn send_piece(link: &Link, group: GroupId, value: u32, parts: &[u8]) -> Result<(), Trouble> {
+/// Sends numbered parts of a value ahead of the Prepare. The application's values count from 1.
+///
+/// # Errors
+/// The group has not taken them.
+pub async fn send_piece(link: &Link, group: GroupId, value: u32, parts: &[u8]) -> Result<(), Trouble> {
     runtime::mark!("commit.piece");
     link.ask(group, StepAction::Piece { grant: link.grant(group), value, parts });
     link.consent().await.map(drop)
@@ -81,28 +107,12 @@ async fn send_piece(link: &Link, group: GroupId, value: u32, parts: &[u8]) -> Re
 
 /// Sends a long body in pieces.
 async fn send_ahead(link: &Link, group: GroupId, body: [&[u8]; 2]) -> Result<(), Trouble> {
-    for (number, piece) in (0..).zip(body.iter().flat_map(|bytes| bytes.chunks(link.shard.piece_bytes))) {
+    for (number, piece) in (0..).zip(body.iter().flat_map(|bytes| bytes.chunks(link.coordinator.piece_bytes)))
+    {
         let mut parts = Vec::new();
         pack::put_number(&mut parts, number);
         pack::put(&mut parts, piece);
-        send_piece(link, group, 0, &parts).await?;
-    }
-    Ok(())
-}
-
-/// Copies the parts of a value, one window at a time.
-async fn copy(link: &Link, Copied { from: source, id, to, value }: Copied) -> Result<(), Trouble> {
-    let (mut next, mut needs) = (Some(0), Needs::default());
-    while let Some(from) = next {
-        needs.add(source, Need::Parts { id, from, bytes: link.shard.piece_bytes / 4 });
-        let (lent, mut loan) = (link.lock(&mut needs, false, Duration::ZERO).await?, Vec::new());
-        lent.first().ok_or(MALFORMED)?.loans(|_, bytes| {
-            bytes.clone_into(&mut loan);
-            Some(())
-        })?;
-        let window = Window::decode(&loan).ok_or(MALFORMED)?;
-        next = window.last.checked_add(1);
-        send_piece(link, to, value, window.items).await?;
+        send_piece(link, group, BODY, &parts).await?;
     }
     Ok(())
 }
@@ -123,17 +133,18 @@ async fn inquire(link: &Link, groups: Vec<GroupId>) -> Result<Verdict, Trouble> 
     }
 }
 
-pub(super) fn send_commits(link: &Link, groups: &[GroupId]) {
+/// Tells the groups of a committed transaction to make its changes.
+pub fn send_commits(link: &Link, groups: &[GroupId]) {
     for group in groups {
-        let forgotten = link.shard.forgettable.borrow_mut().remove(group).unwrap_or_default();
+        let forgotten = link.coordinator.forgettable.borrow_mut().remove(group).unwrap_or_default();
         link.ask(*group, StepAction::Commit { forgotten: &forgotten });
     }
 }
 
 /// Has the commit forgotten once all groups have it. If one fails, its leader recovers the transaction.
-pub(super) async fn await_commits(link: &Link) {
+pub async fn await_commits(link: &Link) {
     for group in link.consent().await.unwrap_or_default().into_keys() {
-        link.id.get().put(link.shard.forgettable.borrow_mut().entry(group).or_default());
+        link.id.get().put(link.coordinator.forgettable.borrow_mut().entry(group).or_default());
     }
 }
 

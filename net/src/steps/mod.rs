@@ -1,15 +1,20 @@
 //! The steps of a transaction over several groups. docs/internals/transactions.md draws the protocol.
 //!
-//! A step is operation 19, the time in 8 bytes, and a [pack]: the id, the number of the action, and the action's fields in order.
+//! A step is the byte [`STEP`], the time in 8 bytes, and a [pack]: the id, the number of the action, and the action's fields in order.
 //! Its last field is the rest of the bytes.
 
-use net::level::{Feature, Level};
+mod claim;
+
 use raft::GroupId;
 
-use super::claim::Claim;
-use super::codec::op;
-use crate::base::pack::{self, Pack, put_numbers};
-use crate::base::slot::SLOT_COUNT;
+pub use claim::{Claim, Span};
+
+use crate::level::{Feature, Level};
+use crate::pack::{self, Pack, put_numbers};
+use crate::slot::SLOT_COUNT;
+
+/// The first byte of a step. No other request of an application that takes part in transactions begins with it.
+pub const STEP: u8 = 19;
 
 /// The steps.
 pub const CROSS_GROUP: Feature = Feature { what: "a transaction over several groups", needs: Level(3) };
@@ -83,7 +88,7 @@ pub enum StepAction<'a> {
     Forget { is_recovery: bool, forgotten: &'a [u8] },
     /// A leader's own command, which removes no expired key that a transaction may still use.
     Bounded { spared: Spared, command: &'a [u8] },
-    /// A step of a slot move, which passes all locks. The key-value machine knows its `bytes`.
+    /// A step of a slot move, which passes all locks. Its `bytes` are a message of that move.
     Move { is_write: bool, bytes: &'a [u8] },
 }
 
@@ -135,7 +140,7 @@ impl<'a> Step<'a> {
     pub fn to_vec(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(128);
         let out = &mut bytes;
-        out.push(op::STEP);
+        out.push(STEP);
         out.extend_from_slice(&self.time_ms.to_le_bytes());
         self.id.put(out);
         let ((), rest): ((), &[u8]) = match self.action {
@@ -169,8 +174,13 @@ impl<'a> Step<'a> {
     }
 
     /// Reads them. `None`: they are no step that this version knows.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Option<Step<'a>> {
-        let (time_ms, rest) = bytes.strip_prefix(&[op::STEP])?.split_first_chunk()?;
+        Step::decode_rest(bytes.strip_prefix(&[STEP])?)
+    }
+
+    fn decode_rest(bytes: &'a [u8]) -> Option<Step<'a>> {
+        let (time_ms, rest) = bytes.split_first_chunk()?;
         let pack = &mut Pack(rest);
         let id = TransactionId::take(pack)?;
         let action = match pack.number::<u8>()? {
@@ -203,7 +213,7 @@ pub struct Grant {
     pub number: u64,
     /// The group's time.
     pub time_ms: u64,
-    /// How far that is [ahead](crate::Keyspace::ahead_ms) of the wall clock.
+    /// How far that is ahead of the wall clock.
     pub ahead_ms: u64,
     /// The answers to its queries hold before this time of the group.
     pub until_ms: u64,

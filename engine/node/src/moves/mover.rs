@@ -1,0 +1,347 @@
+//! One step of a move, as the shard takes it that leads the source group.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::task::Poll;
+use std::time::Duration;
+
+use net::level::{Feature, Level};
+use net::pack;
+use net::ranges::{RangeVersion, without};
+use net::steps::{Claim, StepAction, TransactionId};
+use raft::GroupId;
+
+use super::steps::{FINER_STEPS, Holdings, Left, Move, SAME_TIME_MS};
+use crate::members::{Command, MoveOrder, Table, TableChange};
+use crate::request::Kind;
+use crate::transactions::commit::{self, Verdict, Writes};
+use crate::transactions::{Link, MALFORMED, StepId, Trouble};
+
+/// A step takes the slots that have about this many times the bytes of a piece.
+const STEP_PIECES: u64 = 32;
+/// The records of a round. The clients of the target group wait for one round at most.
+const ROUND_BYTES: usize = 64 << 10;
+/// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
+/// piece.
+const CATCHING_ROUNDS: u32 = 24;
+/// How long the step waits for its locks, and how often it asks for them.
+const PATIENCE: Duration = Duration::from_millis(200);
+const LOCK_ATTEMPTS: u32 = 16;
+/// How often a step looks whether hidden keys are freed, and the time between two looks.
+const FREEING_LOOKS_MAX: u32 = 50;
+const FREEING_LOOK_GAP: Duration = Duration::from_millis(100);
+/// The time for which an empty group stays, so that the requests on their way to it are given back by its leader.
+const EMPTY_FOR: Duration = Duration::from_millis(500);
+
+/// A step takes a round at least this often, and so finds out when it is to end.
+const PACED_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// What a move needs of the application whose keys it carries.
+pub trait Cargo: 'static {
+    /// Why some records [cannot shift](Cargo::can_shift), for a warning.
+    const UNSHIFTABLE: &str;
+
+    /// The command that gives a new group the time of the source group.
+    fn shift_command(&self, source: &Holdings) -> Vec<u8>;
+
+    /// Whether some records can go to a group that has another time.
+    fn can_shift(&self, records: &[u8]) -> bool;
+
+    /// Takes along what only the source's leader has in its memory, and returns the change that gives `slots` to the target. Both groups
+    /// are locked. Without slots the change only ends all steps that are under way.
+    fn cut_over(
+        &self,
+        mover: &Mover<'_>,
+        slots: Range<u16>,
+        source_and_target: [&Holdings; 2],
+    ) -> impl Future<Output = Result<Vec<u8>, Trouble>>;
+}
+
+/// What a step and its shard share.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The cluster's feature level.
+    pub(super) level: Cell<Option<Level>>,
+    /// The version of the table, while the shard leads the source group. A step of another version ends.
+    pub(super) table_version: Cell<Option<u64>>,
+    /// The bytes of the last round, until the pace allows them.
+    pub(super) unpaced_bytes: Cell<u64>,
+}
+
+/// Takes the next step of the table's order.
+pub(super) async fn advance(link: &Link, shared: &Shared, table: &Table, cargo: &impl Cargo) {
+    let Some(order) = &table.order else { return };
+    link.begin_anew();
+    let mut mover = Mover { link, shared, table, order, id: link.id.get(), rounds: [0; 2], shift_ms: 0 };
+    if let Err(trouble) = mover.step(cargo).await {
+        tracing::debug!(?order, ?trouble, "a step of a slot move has failed");
+        link.begin_anew();
+    }
+}
+
+/// One step under way.
+pub struct Mover<'m> {
+    link: &'m Link,
+    shared: &'m Shared,
+    table: &'m Table,
+    /// The move that it belongs to.
+    pub order: &'m MoveOrder,
+    /// The id of its messages.
+    pub id: TransactionId,
+    /// The last round of the export, and the last one that had records.
+    rounds: [u64; 2],
+    /// How much later the time of the target group is.
+    pub shift_ms: i64,
+}
+
+impl Mover<'_> {
+    /// Whether the cluster's level has a feature.
+    pub fn allows(&self, feature: &Feature) -> bool {
+        self.shared.level.get() >= Some(feature.needs)
+    }
+
+    /// Sends a group a [read of the application](Move::Own), and returns its answer.
+    ///
+    /// # Errors
+    /// That is no yes.
+    pub async fn ask_own(&self, group: GroupId, bytes: &[u8]) -> Result<Vec<u8>, Trouble> {
+        self.ask([(group, Move::Own(bytes))]).await.map(|[answer]| answer)
+    }
+
+    async fn step(&mut self, cargo: &impl Cargo) -> Result<(), Trouble> {
+        let (&MoveOrder { from, to, .. }, ranges) = (self.order, &self.table.ranges);
+        let [source, target] = self.look().await?;
+        if source.version == ranges.version(from).next() {
+            runtime::mark!("moving.reported_late");
+            let before = ranges.slots(from);
+            let slots = if source.slots.is_empty() {
+                Some(before)
+            } else if source.slots == before {
+                Some(0..0)
+            } else {
+                without(&before, &source.slots)
+            };
+            return self.report(slots.ok_or(MALFORMED)?).await;
+        }
+        if [source.version, target.version] != [from, to].map(|group| ranges.version(group)) {
+            return Err(Trouble::Lost);
+        }
+        if source.slots.is_empty() {
+            return if source.has_records { Ok(()) } else { self.retire().await };
+        }
+        self.shift_ms = target.ahead_ms.wrapping_sub(source.ahead_ms).cast_signed();
+        if self.table.is_cancelled {
+            runtime::mark!("moving.cancelled");
+            self.ask(
+                [(from, source.version), (to, target.version)].map(|(group, version)| {
+                    (group, Move::Take { version, slots: 0..0, outlives_flush: false })
+                }),
+            )
+            .await?;
+            self.lock().await?;
+            return self.cut_over(cargo, 0..0).await;
+        }
+        if target.has_hidden_keys {
+            // It frees them in the background, and would have to do so at once for keys of the same slots.
+            self.ask([(to, Move::Take { version: target.version, slots: 0..0, outlives_flush: false })])
+                .await?;
+            return self.await_freeing().await;
+        }
+        if target.slots.is_empty() && source.ahead_ms > target.ahead_ms + SAME_TIME_MS {
+            return self.write(to, cargo.shift_command(&source)).await;
+        }
+
+        self.move_some(cargo, &source, &target).await
+    }
+
+    /// Waits a while for the target group to free its hidden keys. It only reads, since each write may cause a flush, which holds that work up.
+    async fn await_freeing(&self) -> Result<(), Trouble> {
+        for _ in 0..FREEING_LOOKS_MAX {
+            let [_, target] = self.look().await?;
+            if !target.has_hidden_keys || runtime::mutant!("moving.writes_while_it_waits") {
+                break;
+            }
+            self.link.sleep(FREEING_LOOK_GAP).await;
+        }
+        Ok(())
+    }
+
+    /// Copies the next slots, and hands them over.
+    async fn move_some<C: Cargo>(
+        &mut self,
+        cargo: &C,
+        source: &Holdings,
+        target: &Holdings,
+    ) -> Result<(), Trouble> {
+        let &MoveOrder { from, to, .. } = self.order;
+        let (slots, with_keyless) = (self.next_slots(source, target), target.slots.is_empty());
+        let take = Move::Take {
+            version: target.version,
+            slots: slots.clone(),
+            outlives_flush: self.allows(&FINER_STEPS),
+        };
+        self.ask([
+            (from, Move::Give { version: source.version, slots: slots.clone(), with_keyless }),
+            (to, take),
+        ])
+        .await?;
+        let can_move = self.copy(cargo, CATCHING_ROUNDS).await?;
+        self.lock().await?;
+        if can_move && self.copy(cargo, u32::MAX).await? {
+            return self.cut_over(cargo, slots).await;
+        }
+        runtime::mark!("moving.given_up");
+        tracing::warn!(
+            %from,
+            %to,
+            apart_ms = self.shift_ms,
+            "gives the slot move up: the times of the groups differ since the clocks were set back, and {}",
+            C::UNSHIFTABLE
+        );
+        self.cut_over(cargo, 0..0).await
+    }
+
+    /// The slots of this step: some at that end of the range which the target group has.
+    fn next_slots(&self, source: &Holdings, target: &Holdings) -> Range<u16> {
+        let (left, step_bytes) =
+            (self.table.left_to_move(), STEP_PIECES * self.link.coordinator.piece_bytes as u64);
+        let count = source.slots.len() as u64 * step_bytes / source.bytes.max(1);
+        let count = u16::try_from(count).unwrap_or(u16::MAX).clamp(1, (left.end - left.start).max(1));
+        let is_below = !target.slots.is_empty() && target.slots.end == left.start;
+        if is_below { left.start..left.start + count } else { left.end.saturating_sub(count)..left.end }
+    }
+
+    /// Sends each group its step, and returns the answers if all are a yes.
+    async fn ask<const N: usize>(&self, steps: [(GroupId, Move<'_>); N]) -> Result<[Vec<u8>; N], Trouble> {
+        let link = self.link;
+        (self.shared.table_version.get() == Some(self.table.version)).then_some(()).ok_or(Trouble::Lost)?;
+        for (group, step) in &steps {
+            step.as_step(self.id, |step| link.coordinator.send(link.ticket(*group), step, RangeVersion::ANY));
+        }
+        let mut answers = link.consent().await?;
+        Ok(steps.map(|(group, _)| answers.remove(&group).and_then(Result::ok).unwrap_or_default()))
+    }
+
+    /// Proposes a command that is no step. Its effect shows in the next step.
+    async fn write(&self, group: GroupId, command: Vec<u8>) -> Result<(), Trouble> {
+        self.link.coordinator.request(self.link.ticket(group), Kind::Write, RangeVersion::ANY, command);
+        self.link.answers(|_| true).await;
+        Ok(())
+    }
+
+    async fn look(&self) -> Result<[Holdings; 2], Trouble> {
+        let [source, target] = self.ask([(self.order.from, Move::Look), (self.order.to, Move::Look)]).await?;
+        Ok([Holdings::decode(&source).ok_or(MALFORMED)?, Holdings::decode(&target).ok_or(MALFORMED)?])
+    }
+
+    /// Copies until nothing is left, or for `catching_max` rounds once all keys have been sent. False: some keys cannot move.
+    async fn copy(&mut self, cargo: &impl Cargo, catching_max: u32) -> Result<bool, Trouble> {
+        let (bytes_max, is_locked) = (self.link.coordinator.piece_bytes / 2, catching_max == u32::MAX);
+        let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
+        while catching < catching_max {
+            self.rounds[0] += 1;
+            let [answer] =
+                self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
+            let (left, records) = Left::split(&answer).ok_or(MALFORMED)?;
+            if self.shift_ms.unsigned_abs() > SAME_TIME_MS && !cargo.can_shift(records) {
+                return Ok(false);
+            }
+            if !records.is_empty() {
+                self.rounds[1] += 1;
+                self.ask([(
+                    self.order.to,
+                    Move::Fill { round: self.rounds[1], shift_ms: self.shift_ms, records },
+                )])
+                .await?;
+            }
+            match left {
+                Left::Nothing => break,
+                Left::Unsent if catching == 0 && !is_locked => self.keep_pace(records.len()).await,
+                Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits until the shard's pace allows for the `bytes` of a round. Replicas go first, but only for a while.
+    async fn keep_pace(&self, bytes: usize) {
+        let (until, unpaced) = (self.link.now() + PACED_WAIT_MAX, &self.shared.unpaced_bytes);
+        unpaced.set(bytes as u64);
+        let is_over = || unpaced.get() == 0 || self.link.now() >= until;
+        std::future::poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
+        unpaced.set(0);
+    }
+
+    /// The two groups, ascending.
+    fn groups(&self) -> [GroupId; 2] {
+        [self.order.from.min(self.order.to), self.order.from.max(self.order.to)]
+    }
+
+    /// Locks both groups as a whole.
+    async fn lock(&self) -> Result<(), Trouble> {
+        let mut attempt = 0;
+        loop {
+            let round = self.groups().map(|group| (group, Claim::whole(), Vec::new()));
+            self.link.begin_anew();
+            self.link.ranges.replace(self.table.ranges.clone());
+            let trouble = match self.link.lock(round.into(), false, PATIENCE).await {
+                Ok(_) => return Ok(()),
+                Err(Trouble::Slow) => self.link.wait_without_locks().await,
+                Err(trouble) => trouble,
+            };
+            attempt += 1;
+            (trouble == Trouble::Lost && attempt < LOCK_ATTEMPTS).then_some(()).ok_or(trouble)?;
+        }
+    }
+
+    /// Changes both ranges in one transaction. It ends without an error once that may be committed.
+    async fn cut_over(&self, cargo: &impl Cargo, slots: Range<u16>) -> Result<(), Trouble> {
+        let (link, &MoveOrder { from, to, .. }) = (self.link, self.order);
+        let [source, target] = self.look().await?;
+        if target.ahead_ms.wrapping_sub(source.ahead_ms).cast_signed() != self.shift_ms {
+            return Err(Trouble::Lost);
+        }
+        let mut body = Vec::new();
+        Claim::whole().put(&mut body);
+        pack::put_number(&mut body, 0);
+        body.extend(cargo.cut_over(self, slots.clone(), [&source, &target]).await?);
+        // A key that has expired in one group has done so in the other.
+        let later_ms = source.time_ms.saturating_add_signed(self.shift_ms).max(target.time_ms);
+        let bodies = self
+            .groups()
+            .map(|group| (group, if group == from { source.time_ms } else { later_ms }, body.clone()));
+        let writes = Writes { only_removes: true, ..Writes::default() };
+        if let Verdict::Committed(groups) = commit::prepare_bodies(link, bodies.into(), &writes).await? {
+            if runtime::mutant!("moving.aborted_and_committed") {
+                link.tell(to, StepAction::Abort);
+            }
+            commit::send_commits(link, &groups);
+            self.tell_table(self.moved(slots));
+            commit::await_commits(link).await;
+        }
+        Ok(())
+    }
+
+    fn moved(&self, slots: Range<u16>) -> TableChange {
+        TableChange::Moved {
+            from: self.order.from,
+            before: self.table.ranges.version(self.order.from),
+            slots,
+        }
+    }
+
+    fn tell_table(&self, change: TableChange) {
+        let command = Command::Table(change).encode();
+        self.link.coordinator.request(StepId::dropped(GroupId(0)), Kind::Write, RangeVersion::ANY, command);
+    }
+
+    /// Tells the table of slots that have moved without its knowing.
+    async fn report(&self, slots: Range<u16>) -> Result<(), Trouble> {
+        self.write(GroupId(0), Command::Table(self.moved(slots)).encode()).await
+    }
+
+    async fn retire(&self) -> Result<(), Trouble> {
+        self.link.sleep(EMPTY_FOR).await;
+        self.write(GroupId(0), Command::Table(TableChange::Retire { group: self.order.from }).encode()).await
+    }
+}
