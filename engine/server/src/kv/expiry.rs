@@ -268,17 +268,20 @@ impl Kv {
         if let Some(next) = next {
             let end = range.map_or(Position::END, |range| range.end);
             self.databases.first_due = if next == end { self.deadline_from(end) } else { next };
+            let has_left_due = end.deadline_ms() <= until_ms;
             self.group.last_removal = LastRemoval {
                 reached: Some(end.min(Position::deadline(until_ms, Position::slot_start(0)))),
                 has_only_spared: expired.is_empty()
                     && (next.deadline_ms()..end.deadline_ms()).contains(&until_ms),
                 at_ms: now_ms,
-                has_left_due: end.deadline_ms() <= until_ms,
-                settled: self.settled_after(expired.len()),
+                has_left_due,
+                settled: self.settled_after(expired.len(), has_left_due),
                 ..self.group.last_removal
             };
         } else if range.is_some_and(|range| !range.is_empty()) {
-            (self.group.last_removal.at_ms, self.group.last_removal.has_left_due) = (now_ms, false);
+            let settled = self.settled_after(0, false);
+            self.group.last_removal =
+                LastRemoval { at_ms: now_ms, has_left_due: false, settled, ..self.group.last_removal };
         }
         self.follow_cold_expiry(range);
         let before = self.statistics.expired_total;

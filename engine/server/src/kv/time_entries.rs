@@ -17,6 +17,8 @@ use super::machine::Kv;
 const DEADLINES_MAX: usize = 4096;
 /// The same while writers are ahead of the removals.
 const OVERDUE_DEADLINES_MAX: usize = 32 << 10;
+/// A removal is due once writes have added this many deadlines, which fill its range.
+const OWED_DUE: usize = DEADLINES_MAX - REMOVED_MAX;
 /// An idle leader removes expired keys each second. After this long the removal waits for no idle moment.
 const OVERDUE_MS: u64 = 2000;
 /// Owed deadlines stop adding up this long after the last removal, since clients may have deleted the keys that it left.
@@ -90,7 +92,7 @@ impl Kv {
     /// The removal that waits for no idle moment, because keys have long been due or writers are getting ahead.
     pub(super) fn choose_overdue_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
         let due_ms = self.databases.first_due.deadline_ms().max(self.group.last_removal.at_ms);
-        let is_overdue = due_ms.saturating_add(OVERDUE_MS) <= ms || self.owed_deadlines() > DEADLINES_MAX;
+        let is_overdue = due_ms.saturating_add(OVERDUE_MS) <= ms || self.owed_deadlines() >= OWED_DUE;
         (is_overdue && !self.has_cold_blocks()).then(|| self.choose_removal_before(request, ms))?
     }
 
@@ -128,13 +130,13 @@ impl Kv {
         match has_left_due && self.databases.now_ms < at_ms.saturating_add(OWED_FOR_MS) {
             _ if self.has_cold_blocks() => 0,
             true => added,
-            false => added.min(DEADLINES_MAX - REMOVED_MAX),
+            false => added.min(OWED_DUE),
         }
     }
 
-    /// The value of [`LastRemoval::settled`] after a removal of `count` deadlines.
-    pub(super) fn settled_after(&self, count: usize) -> usize {
-        let owed = self.owed_deadlines();
+    /// The value of [`LastRemoval::settled`] after a removal of `count` deadlines. One that leaves no key due settles all.
+    pub(super) fn settled_after(&self, count: usize, has_left_due: bool) -> usize {
+        let owed = if has_left_due { self.owed_deadlines() } else { 0 };
         self.statistics.deadlines - owed.saturating_sub(count / catch_up_factor(owed))
     }
 
@@ -255,6 +257,21 @@ mod tests {
             let entry = kv.decide(first_ms + after_ms, Matter::Due(Some(&request))).pop();
             assert_eq!(entry.is_some(), is_due, "{after_ms} {added}");
             entry.into_iter().for_each(|due| drop(kv.replay(raft::Index(1), &due.into_command().unwrap())));
+        }
+    }
+
+    #[test]
+    fn removals_that_have_caught_up_go_on_after_a_range_of_new_deadlines() {
+        let (mut cluster, ms) = expiring(0);
+        let (kv, request) = (&mut cluster.groups[0], Command::Get { key: b"absent" }.to_vec());
+        let first_ms = ms - KEYS;
+        for (after_ms, added, is_due) in
+            [(1, OWED_DUE, true), (2, OWED_DUE - 1, false), (3, 1, true), (4, 1, false)]
+        {
+            kv.statistics.deadlines += added;
+            let entry = kv.choose_overdue_removal(&request, first_ms + after_ms);
+            assert_eq!(entry.is_some(), is_due, "{after_ms}");
+            entry.into_iter().for_each(|entry| drop(kv.replay(raft::Index(1), &entry)));
         }
     }
 
