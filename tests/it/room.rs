@@ -141,10 +141,7 @@ fn full_disks_are_emptied(nodes: u16, shards: u16) {
     assert_eq!(script, Value::Integer(1));
     on_keys(cluster, "DEL", 0..end / 8, &[]);
     on_keys(cluster, "UNLINK", end / 8..end / 4, &[]);
-    // Across groups PEXPIRE logs its key's value, and these values exceed the reserve. In this order three pipelines span groups.
-    let mut expiring = Vec::from_iter(end / 4..end / 2);
-    expiring.sort_by_key(|key| ringraft::kv::key_slot(format!("key{key}").as_bytes()));
-    on_keys(cluster, "PEXPIRE", expiring, &[b"1"]);
+    on_keys(cluster, "PEXPIRE", end / 4..end / 2, &[b"1"]);
     set(cluster, end..end + end / 4);
     assert_eq!(last_reply(cluster, &[&format!("STRLEN key{}", end - 1)]), Value::Integer(10_000));
 

@@ -29,6 +29,8 @@ thread_local! {
     static OUTSIDE: Cell<u64> = const { Cell::new(0) };
     /// The units that tasks had counted when the last one paused or ended.
     static INSIDE: Cell<u64> = const { Cell::new(0) };
+    /// The units that the running task has not counted.
+    static OF_OTHERS: Cell<u64> = const { Cell::new(0) };
     /// The count at which the running task looks at the clock next.
     static LOOK_AT: Cell<u64> = const { Cell::new(u64::MAX) };
     /// The pulse of the running task.
@@ -103,6 +105,11 @@ pub fn counted() -> u64 {
 #[inline]
 pub fn counted_in_tasks() -> u64 {
     if LOOK_AT.get() != u64::MAX { COUNTED.get().wrapping_sub(OUTSIDE.get()) } else { INSIDE.get() }
+}
+
+/// The units that the running task has counted, without the work between its slices.
+pub fn counted_by_task() -> u64 {
+    COUNTED.get().wrapping_sub(OF_OTHERS.get())
 }
 
 /// The time of `units`, each of which takes `unit`.
@@ -182,7 +189,7 @@ impl Pulse {
     /// A task that runs `call` once it is resumed.
     #[inline]
     pub fn task<R: 'static>(&self, call: impl FnOnce() -> R + 'static) -> Task<R> {
-        Task { fiber: Fiber::new(call), pulse: self.clone(), order: Order::GoOn, divisor: 1 }
+        Task { fiber: Fiber::new(call), pulse: self.clone(), order: Order::GoOn, divisor: 1, counted: 0 }
     }
 }
 
@@ -192,6 +199,7 @@ pub struct Task<R> {
     pulse: Pulse,
     order: Order,
     divisor: u32,
+    counted: u64,
 }
 
 /// Marks the thread as running no task, also when the task panics.
@@ -214,12 +222,13 @@ impl<R> Task<R> {
     pub fn resume(&mut self) -> Option<R> {
         LOOK_AT.set(COUNTED.get().saturating_add(self.pulse.0.units_left.get()));
         OUTSIDE.set(COUNTED.get().wrapping_sub(INSIDE.get()));
+        OF_OTHERS.set(COUNTED.get().wrapping_sub(self.counted));
         RUNNING.set(Some(self.pulse.clone()));
         ORDER.set(self.order);
         self.pulse.0.divisor.set(self.divisor);
         let _leave = Leave;
         let result = self.fiber.resume();
-        self.order = ORDER.get();
+        (self.order, self.counted) = (ORDER.get(), counted_by_task());
         result
     }
 
@@ -253,6 +262,19 @@ mod tests {
 
     fn pulse() -> Pulse {
         Pulse::new(|| duration_of(counted(), UNIT), UNITS_PER_LOOK)
+    }
+
+    #[test]
+    fn a_task_counts_only_its_own_work() {
+        let mut task = pulse().task(|| {
+            work(3);
+            suspend();
+            work(4);
+            counted_by_task()
+        });
+        assert_eq!(task.resume(), None);
+        work(100);
+        assert_eq!(task.resume(), Some(7));
     }
 
     /// Counts the work of `millis` milliseconds.

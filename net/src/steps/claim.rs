@@ -6,6 +6,9 @@ use smallvec::SmallVec;
 
 use crate::pack::{self, Pack};
 
+/// Up to this many keys are cheaper to insert into a sorted claim than to sort in.
+const INSERTED_MAX: usize = 16;
+
 /// The bits of a claim's second number. Spans need feature level 4.
 const IS_WHOLE: u8 = 1;
 const HAS_SPANS: u8 = 2;
@@ -96,10 +99,12 @@ impl Claim {
 
     /// Adds another claim to a [sorted](Claim::sorted) one, which stays so.
     pub fn add(&mut self, other: &Claim) {
-        // A script that waits for its keys adds one at a time.
-        if let ([number], 1) = (&other.numbers[..], other.count()) {
-            if let Err(at) = self.numbers.binary_search(number) {
-                self.numbers.insert(at, *number);
+        // A script that waits for its keys adds a few at a time.
+        if other.count() == other.numbers.len() && other.count() <= INSERTED_MAX {
+            for number in &other.numbers {
+                if let Err(at) = self.numbers.binary_search(number) {
+                    self.numbers.insert(at, *number);
+                }
             }
         } else {
             self.append(other);

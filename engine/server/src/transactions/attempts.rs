@@ -1,5 +1,6 @@
 //! From the requests of a transaction to their replies. An attempt that fails has had no effect, and its clients do not see it.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use net::resp::reply;
@@ -9,7 +10,7 @@ use redis::cross_group::{
     Arena, Borrowed, Clocks, Copied, Need, Needs, Settled, Window, copy_loan, for_each_loan,
 };
 
-use super::passes::{Fetcher, HeldDecider, Run};
+use super::passes::{Fetcher, HeldDecider, Run, Waiting};
 use super::ranking::Predecessors;
 use super::{Carrier, Company, Item, Output};
 use crate::kv::removals::only_removes;
@@ -28,6 +29,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Makes attempts until each request is answered or given back.
 pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patience: Duration) {
     link.begin_anew();
+    let waited = Cell::default();
     for retries in 0.. {
         if items.iter().any(|item| item.is_outdated(&link.ranges.borrow())) {
             return give_back(link, items, Company::Any);
@@ -35,7 +37,7 @@ pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patienc
         let (began, ranges) = (link.now(), link.ranges.borrow().clone());
         let attempt = match items.iter().all(Item::is_query) {
             true => query(link, &mut items, patience).await,
-            false => Box::pin(write(link, &mut items, patience)).await,
+            false => Box::pin(write(link, &mut items, (patience, &waited))).await,
         };
         let Err(mut trouble) = attempt else { return };
         // The connections that must wait stay together. Apart they would wait for each other too.
@@ -153,10 +155,10 @@ async fn query(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Res
 }
 
 /// Runs the requests on borrowed keys, and commits their changes.
-async fn write(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Result<(), Trouble> {
+async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> Result<(), Trouble> {
     let (shard, mut run) = (&link.shard, Run::new(link, items));
     let (Settled { mut replies, published, changes, tells_time }, clocks) =
-        borrow_and_run(link, &mut run, items, patience).await?;
+        borrow_and_run(link, &mut run, items, waiting).await?;
     let predecessors = Predecessors::of(link, &replies).await?;
     let prepared = if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
         link.release().await?;
@@ -202,11 +204,11 @@ async fn borrow_and_run(
     link: &Carrier,
     run: &mut Run<'_>,
     items: &mut Vec<Item>,
-    patience: Duration,
+    waiting: Waiting<'_>,
 ) -> Result<(Settled, Clocks), Trouble> {
     let (shard, tuning) = (&link.shard, link.shard.tuning.get());
     let seed = redis::hash::sip13(&link.id.get().nonce.to_le_bytes());
-    let (arena, fetcher) = (Arena::default(), Fetcher::new(link, patience, lesser_company(items).is_none()));
+    let (arena, fetcher) = (Arena::default(), Fetcher::new(link, waiting, lesser_company(items).is_none()));
     let (ranges, libraries) = (link.ranges.borrow().clone(), shard.libraries.borrow().clone());
     let mut borrowed = Borrowed::new((&arena, &fetcher), ranges, tuning.limits, seed, libraries);
     borrowed.level = tuning.level;

@@ -26,7 +26,7 @@ const SHARED_BYTES_MAX: usize = 16 << 20;
 const GUESSING_TIME: Duration = Duration::from_millis(10);
 const FETCH_TIME: Duration = Duration::from_micros(100);
 
-/// One attempt may wait for its keys for this many times the time of a script, and always for this long.
+/// The attempts of a transaction may wait for their keys for this many times the time of a script, and always for this long.
 const SCRIPT_TIMES: u32 = 6;
 const WAITING_TIME_MIN: Duration = Duration::from_secs(30);
 
@@ -49,20 +49,24 @@ impl From<Trouble> for Failure {
     }
 }
 
+/// How long an attempt waits for one lock, and how long its transaction has waited for keys.
+pub(super) type Waiting<'w> = (Duration, &'w Cell<Duration>);
+
 /// Locks and borrows for one attempt.
 pub(super) struct Fetcher<'l> {
     link: &'l Carrier,
     patience: Duration,
     /// The attempt has begun with one command.
     is_alone: bool,
-    waited: Cell<Duration>,
+    /// With the attempts before.
+    waited: &'l Cell<Duration>,
     /// That of a fetch within a pass.
     failure: RefCell<Option<Failure>>,
 }
 
 impl<'l> Fetcher<'l> {
-    pub(super) fn new(link: &'l Carrier, patience: Duration, is_alone: bool) -> Fetcher<'l> {
-        Fetcher { link, patience, is_alone, waited: Cell::default(), failure: RefCell::default() }
+    pub(super) fn new(link: &'l Carrier, (patience, waited): Waiting<'l>, is_alone: bool) -> Fetcher<'l> {
+        Fetcher { link, patience, is_alone, waited, failure: RefCell::default() }
     }
 
     /// Locks and borrows all that is needed.
@@ -183,9 +187,9 @@ impl<'l> Run<'l> {
             let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
             let requests = places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place)));
             let waits = fetcher.is_alone && spent > saved || !self.link.shard.fetches_ahead;
-            let before = pulse::counted();
+            let before = pulse::counted_by_task();
             let pass = self.pass(borrowed, if waits { AtMiss::Waits } else { AtMiss::Guesses }, requests)?;
-            spent += pulse::duration_of(pulse::counted().wrapping_sub(before), pulse::UNIT);
+            spent += pulse::duration_of(pulse::counted_by_task().wrapping_sub(before), pulse::UNIT);
             saved += FETCH_TIME * u32::try_from(borrowed.misses()).unwrap_or(u32::MAX);
             if let Pass::Killed(at) = pass {
                 items[places[at]].note_kill();
@@ -198,8 +202,15 @@ impl<'l> Run<'l> {
                 (Pass::Settled(settled), _) if !fetcher.is_alone && !settled.changes.copied.is_empty() => {
                     return Err(Trouble::Heavy.into());
                 }
-                // A script's blind writes are locked only now.
-                (Pass::Settled(settled), _) => return fetcher.fetch_all(borrowed).await.map(|()| settled),
+                // A script's blind writes are locked only now, and their groups can move the time past a deadline.
+                (Pass::Settled(settled), _) => {
+                    let then_ms = borrowed.wall_ms();
+                    fetcher.fetch_all(borrowed).await?;
+                    if borrowed.has_expired_since(then_ms) {
+                        continue;
+                    }
+                    return Ok(settled);
+                }
                 (Pass::Refused(at, words), _) => {
                     self.refused.insert(places[at], words);
                     continue;

@@ -8,7 +8,7 @@ use super::STORE;
 use crate::base::args::is;
 use crate::data::keyspace::Keyspace;
 use crate::data::rdb::Payload;
-use crate::exec::deciding::{Decision, OUT_OF_REACH};
+use crate::exec::deciding::Decision;
 use crate::exec::scripts::libraries::{Declared, Libraries, split_header};
 
 impl Decision<'_, '_> {
@@ -21,9 +21,7 @@ impl Decision<'_, '_> {
         let answer =
             self.run_lua(db, args, name, Some(*flags), |run, host| functions.run(library, name, run, host));
         // Its local variables may hold what a run without effect has seen.
-        if self.refused.as_deref() == Some(OUT_OF_REACH) {
-            functions.reset(&library.name);
-        } else if self.is_borrowed && !self.leader.unconfirmed.contains(&library.name) {
+        if !self.leader.unconfirmed.contains(&library.name) {
             self.leader.unconfirmed.push(library.name.clone());
         }
         self.leader.functions = functions;

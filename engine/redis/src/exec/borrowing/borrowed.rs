@@ -150,6 +150,18 @@ impl<'a> Borrowed<'a> {
         self.loans.borrow().clocks.clone()
     }
 
+    /// The transaction's time by the wall clock.
+    pub fn wall_ms(&self) -> u64 {
+        self.loans.borrow().clocks.reading().0
+    }
+
+    /// Whether a borrowed key has expired since its time was `then_ms`.
+    pub fn has_expired_since(&self, then_ms: u64) -> bool {
+        let (loans, now_ms) = (self.loans.borrow(), self.wall_ms());
+        let mut all = loans.databases.values().flat_map(|database| database.keys.values().flatten());
+        then_ms < now_ms && all.any(|loan| loan.ends_by(now_ms) && !loan.ends_by(then_ms))
+    }
+
     /// The libraries, behind their digest.
     pub fn digested_libraries(&self) -> (u64, Rc<[u8]>) {
         self.loans.borrow().libraries.clone()

@@ -214,7 +214,8 @@ impl Changes {
             let (id, mut parts) = (value.extent().id, Vec::new());
             let patch_to = |bytes: &[u8]| {
                 (bytes.len() >= patches::VALUE_BYTES_MIN && borrowed.level >= PATCHES.needs).then_some(())?;
-                let loan = loans.key(base?, key)??;
+                // No lock keeps a key that has expired already from being removed.
+                let loan = loans.key(base?, key)?.filter(|loan| !loan.ends_by(loans.clocks.reading().0))?;
                 patches::between(Some(loan.stored).filter(|_| loan.depth == Depth::Value)?, bytes)
             };
             if id == 0 {

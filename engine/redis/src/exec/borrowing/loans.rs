@@ -59,6 +59,13 @@ pub(super) struct Loan<'a> {
     pub(super) depth: Depth,
 }
 
+impl Loan<'_> {
+    /// Whether its key has expired at a time of the wall clock.
+    pub(super) fn ends_by(&self, wall_ms: u64) -> bool {
+        self.value.expires.is_some_and(|at| at.get() <= wall_ms)
+    }
+}
+
 /// A borrowed value that has parts.
 pub(super) struct Large<'a> {
     pub(super) group: GroupId,

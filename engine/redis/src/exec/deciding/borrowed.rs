@@ -27,10 +27,9 @@ impl Decider {
 
     /// Begins a pass. The calls of the pass before do not count, nor does what it has left in Lua, unless it was confirmed.
     pub(crate) fn begin_pass(&mut self, limits: Limits) {
-        self.unconfirmed.drain(..).for_each(|library| self.functions.reset(&library));
+        self.void();
         self.set_budget(limits);
         self.budget.renew(time_ms(self.tuning.settings.script_ms));
-        self.calls = None;
     }
 
     /// Whether SCRIPT KILL has ended the last decision.

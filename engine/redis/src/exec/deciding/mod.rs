@@ -108,7 +108,7 @@ pub struct Decider {
     stage: Option<u64>,
     pub(crate) scripts: Scripts,
     pub(crate) functions: Functions,
-    /// The libraries whose functions have run in a pass that may not count.
+    /// The libraries whose functions have run in a decision or a pass that may not count.
     pub(crate) unconfirmed: Vec<Vec<u8>>,
     pub(crate) budget: Rc<Budget>,
     /// The commands that scripts have called, until the node takes them.
@@ -178,6 +178,12 @@ impl Decider {
         self.decide_within((keys, None), unix_ms, commands)
     }
 
+    /// Takes back what the last decision or pass has left: its calls, and the local variables of its functions.
+    fn void(&mut self) {
+        self.unconfirmed.drain(..).for_each(|library| self.functions.reset(&library));
+        self.calls = None;
+    }
+
     fn set_budget(&self, limits: Limits) {
         self.budget.limits.set(limits);
         self.budget.dialect.set(Dialect::at(self.tuning.level));
@@ -210,6 +216,7 @@ impl Decider {
             if reach.is_some() {
                 self.keep_calls();
             }
+            self.unconfirmed.clear();
             let mut decision = Decision::new(self, &mut rehearsal, reach, command);
             let mut reply = Vec::new();
             decision.decide(command, &mut reply);
@@ -221,8 +228,10 @@ impl Decider {
             if let Some(words) = &refused {
                 reply = Vec::new();
                 reply::error(&mut reply, format_args!("{words}"));
-                decided.extend((words != OUT_OF_REACH).then(|| Decided { reply, ..Decided::default() }));
-                self.calls.take_if(|_| words == OUT_OF_REACH);
+                match &words[..] {
+                    OUT_OF_REACH => self.void(),
+                    _ => decided.push(Decided { reply, ..Decided::default() }),
+                }
                 break; // the rehearsal has what it wrote
             }
             let now_ms = rehearsal.now_ms();

@@ -108,6 +108,7 @@ impl FakeCluster {
                 self.steps += 1;
                 self.logged_bytes += if kind == Kind::Write { bytes.len() } else { 0 };
                 transactions.coordinator.now.update(|now| now + self.round_trip);
+                self.view.now += self.round_trip;
                 let answer = self.lead(id.group, kind, bytes);
                 transactions.hear(
                     id,
