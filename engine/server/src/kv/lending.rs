@@ -1,12 +1,13 @@
 //! A group's answers to the steps that only read.
 
 use net::steps::{Grant, Step, StepAction};
+use redis::codec::first_key;
 use redis::cross_group::{Lender, Need, lend};
 use redis::pack::Pack;
 use redis::waiting::Queues;
 use smallvec::SmallVec;
 
-use super::machine::Kv;
+use super::machine::{Kv, TOUCHED_MAX};
 use node::app::App;
 
 /// The other groups of a transaction rarely answer later than this.
@@ -25,10 +26,25 @@ impl Kv {
                 Grant { id: step.id, number, time_ms, ahead_ms: self.databases.ahead_ms, until_ms }.put(out);
                 self.eviction.usages(|usages| usages.last = None);
                 self.limits.set(self.tuning.limits);
+                self.prefetch_named(|name| for_each_needed_key(needs, name));
                 lend(self, needs, time_ms, out);
             }
             StepAction::Move { bytes, .. } => self.answer_move(step.id, step.time_ms, bytes, out),
             _ => out.extend_from_slice(self.databases.ledger.answer(step)),
+        }
+    }
+}
+
+/// Names the keys that some needs will look up first, as many as are prefetched at once.
+fn for_each_needed_key(needs: &[u8], name: &mut dyn FnMut(u8, &[u8])) {
+    let mut rest = Pack(needs);
+    for need in std::iter::from_fn(|| Need::take(&mut rest)).take(TOUCHED_MAX) {
+        match need {
+            Need::Key { db, key, .. } => name(db, key),
+            Need::Answer { query, .. } => {
+                first_key(query).into_iter().for_each(|first| name(first.db, first.key))
+            }
+            _ => {}
         }
     }
 }
