@@ -63,6 +63,21 @@ fn a_new_cluster_splits_by_itself_where_no_work_is_cut_and_goes_back_to_one_grou
 }
 
 #[test]
+fn keys_that_scripts_do_not_declare_keep_a_group_whole() {
+    let cluster = eager(3, None);
+    let client = &mut connect(cluster.address(2));
+    fill(client);
+    let advises_tags =
+        || String::from_utf8_lossy(&balance(&cluster, "status").stdout).contains("one hash tag");
+    work_until(
+        client,
+        |n| format!("EVAL redis.call('mget',unpack(ARGV)) 0 key{n} key{} key{}", n + 300, 7 * n),
+        advises_tags,
+    );
+    assert_eq!(listed(&cluster).len(), 1);
+}
+
+#[test]
 fn a_given_number_of_groups_stays_until_balance_on() {
     let cluster = eager(1, Some(6));
     let is_advised = || status(&cluster)["findings"].as_array().is_some_and(|findings| findings.len() == 5);

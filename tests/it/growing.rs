@@ -269,6 +269,22 @@ fn one_group_splits_so_that_a_new_node_gets_its_share() {
 }
 
 #[test]
+fn one_large_key_stays_where_it_is_until_other_keys_can_even_out_the_nodes() {
+    let mut cluster = start(eager(3, 3, None, &[]));
+    let client = &mut connect(cluster.address(1));
+    lines(client, &repeated(12_000, |n| format!("RPUSH {{jobs}}:wait {n:0>1000};")));
+    (4..=6).for_each(|id| join(&mut cluster, id));
+    let says_why =
+        || String::from_utf8_lossy(&tool(&cluster, 1, "balance status").stdout).contains("one large key");
+    assert!(poll::until(Instant::now() + PATIENCE, says_why));
+    assert_eq!(voters(&status(&cluster, 1)), [[1, 2, 3]]);
+
+    lines(client, &repeated(12_000, |n| format!("RPUSH {{a}}:wait {n:0>1000};")));
+    let rested = await_rest(&cluster, 1, |status| held(status, "bytes").iter().all(|own| *own > 10_000_000));
+    assert_eq!(voters(&rested), [[1, 2, 3], [4, 5, 6]]);
+}
+
+#[test]
 fn a_node_without_a_replica_is_a_whole_redis() {
     let cluster = start(eager(4, 0, Some(1), &[]));
     let holders = voters(&await_rest(&cluster, 1, |status| voters(status)[0].len() == 3)).remove(0);

@@ -13,6 +13,7 @@
 //! | bundles are among them | [`App::fork`], [`App::take_back`] |
 //! | after those | [`App::status`], [`App::take_events`] |
 //! | guests are to hear of them | [`App::relay_events`], [`App::relay_state`] |
+//! | the balancer is to hear of a leader | [`App::profile`], [`App::take_traffic`] |
 //! | between turns | [`App::maintain`] |
 //! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
 //!
@@ -33,6 +34,7 @@ use std::sync::Arc;
 use raft::{EntryId, GroupId, NodeId, Term, Time};
 use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
+use crate::balance::{Profile, Traffic};
 use crate::base::level::Level;
 use crate::base::serial::Serial;
 use rounds::{RoundBundle, Shares};
@@ -131,6 +133,16 @@ pub trait App: Storage + 'static {
     /// The facts that the replica acts on. With `counts` it also gives the dearer numbers for metrics.
     fn status(&self, _counts: Option<&mut Counts>) -> Status {
         Status::NONE
+    }
+
+    /// How its bytes are spread over its slots, if its group can split.
+    fn profile(&self) -> Option<Profile> {
+        None
+    }
+
+    /// Hands out samples of the decided commands since the last call. Those have keys that used more than they had declared.
+    fn take_traffic(&self) -> Traffic {
+        Traffic::default()
     }
 
     /// Hands out what the clients of this node are to learn of the work since the last call.

@@ -106,8 +106,8 @@ pub(crate) struct Balancer {
 
 impl Balancer {
     /// Takes a node's report.
-    pub(crate) fn hear(&mut self, now: Time, node: NodeId, report: Report) {
-        self.planner.hear(now, node, &report);
+    pub(crate) fn hear(&mut self, now: Time, node: NodeId, mut report: Report) {
+        self.planner.hear(now, node, &mut report);
         self.unwilling.retain(|other| *other != node);
         self.unwilling.extend((!report.wants_balance).then_some(node));
         let (reports, last) = self.reports.entry(node).or_default();

@@ -5,6 +5,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `report.rs` | what a node says of its cores and its requests |
+//! | `profile.rs` | how the bytes of a group are spread over its slots |
 //! | `findings.rs` | what is uneven at one moment, as a function of the table and the reports |
 //! | `balancer.rs` | how long a finding must hold, the trial of a split, and the commands that follow |
 //! | `planner.rs` | which nodes are away, and the commands that follow from the decisions of `placing/` |
@@ -14,6 +15,7 @@ mod balancer;
 mod findings;
 mod placing;
 mod planner;
+mod profile;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -22,7 +24,8 @@ pub(crate) use balancer::{Balancer, Basis, Sizes};
 #[cfg(feature = "simulation")]
 pub use findings::MERGED_APART_BYTES_MAX;
 pub(crate) use planner::Outlook;
-pub(crate) use report::{Report, interval};
+pub use profile::Profile;
+pub(crate) use report::{Report, ShardLoad, interval};
 pub use report::{Sample, Traffic};
 
 /// What a node wants while the cluster has not been told `balance on` or `off`.

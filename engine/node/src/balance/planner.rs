@@ -12,6 +12,7 @@ use raft::{GroupId, NodeId, Time};
 use super::balancer::{Basis, MISSED_MAX};
 use super::findings::cuts_much;
 use super::placing::{Decision, GroupState, NodeState, Presence, decide, meet_needs};
+use super::profile::{Profile, are_alike};
 use super::report::{Report, capacity, interval};
 use crate::members::{Holders, MemberState, Node, PlacingChange};
 
@@ -46,6 +47,8 @@ pub(crate) struct Planner {
     ranges: (u64, Time),
     /// The node that each group has last left, and until when that counts.
     left: BTreeMap<GroupId, (NodeId, Time)>,
+    /// The last profile of each group, and when it came.
+    profiles: BTreeMap<GroupId, (Time, Profile)>,
     pub(crate) kept_whole: Vec<KeptWhole>,
 }
 
@@ -55,17 +58,43 @@ pub(crate) struct KeptWhole {
     group: GroupId,
     slots: Range<u16>,
     until: Time,
-    /// The split would undo a merge. Otherwise it would cut much work.
-    was_merged: bool,
+    cause: Cause,
+}
+
+/// Why a group does not split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Undone,
+    CutWork,
+    /// No boundary evens out the nodes, while the group has about this size.
+    HeavySlot(u64),
+}
+
+impl KeptWhole {
+    fn still_holds(&self, now: Time, Basis { table, sizes, .. }: &Basis<'_>) -> bool {
+        let cause_lasts = match self.cause {
+            Cause::Undone | Cause::CutWork => true,
+            Cause::HeavySlot(bytes) => are_alike(bytes, sizes(self.group)),
+        };
+        cause_lasts && now < self.until && table.ranges.slots(self.group) == self.slots
+    }
 }
 
 impl fmt::Display for KeptWhole {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let KeptWhole { group, was_merged, .. } = *self;
-        let cause = match was_merged {
-            true => "an earlier split was undone",
-            false => {
-                "a boundary would cut over a fifth of its work, as keys without a common hash tag are used together"
+        let group = self.group;
+        let cause = match self.cause {
+            Cause::HeavySlot(_) => {
+                return write!(
+                    out,
+                    "group {group} stays whole though other nodes hold less: no boundary would help, \
+                     as one large key or the keys of one hash tag have too many of its bytes"
+                );
+            }
+            Cause::Undone => "an earlier split was undone",
+            Cause::CutWork => {
+                "a boundary would cut over a fifth of its work, as keys without a common hash tag are used together, \
+                 or come in pipelines that keep their order (see --pipeline-order)"
             }
         };
         write!(
@@ -77,8 +106,10 @@ impl fmt::Display for KeptWhole {
 }
 
 impl Planner {
-    pub(super) fn hear(&mut self, now: Time, node: NodeId, report: &Report) {
+    pub(super) fn hear(&mut self, now: Time, node: NodeId, report: &mut Report) {
         self.heard.insert(node, (now, report.free_bytes));
+        let profiles = std::mem::take(&mut report.profiles);
+        self.profiles.extend(profiles.into_iter().map(|(group, profile)| (group, (now, profile))));
     }
 
     /// Whether a node has reported to this leader.
@@ -98,7 +129,8 @@ impl Planner {
         let (since, missed) = (*self.since.get_or_insert(now), interval(hold_time) * MISSED_MAX);
         self.heard.retain(|node, _| members.node(*node).is_some_and(Node::is_identified));
         self.left.retain(|_, (_, until)| now < *until);
-        self.kept_whole.retain(|kept| now < kept.until && table.ranges.slots(kept.group) == kept.slots);
+        self.kept_whole.retain(|kept| kept.still_holds(now, basis));
+        self.profiles.retain(|_, (at, _)| now <= *at + missed);
         if self.ranges.0 != table.version {
             self.ranges = (table.version, now);
         }
@@ -196,7 +228,7 @@ impl Planner {
         known().map(state).collect()
     }
 
-    /// The command of a decision. `None`: a split would cut much work, or undo a merge for that reason, and no disk demands it.
+    /// The command of a decision. `None`: a split has a [`Cause`] against it, or waits for the group's next profile.
     fn change(
         &mut self,
         now: Time,
@@ -217,28 +249,45 @@ impl Planner {
             }
             Decision::Lead(node) => PlacingChange::Lead { group, node },
             Decision::Split { bytes, mut voters } => {
-                let slots = table.ranges.slots(group);
-                let count = u128::from(bytes) * slots.len() as u128 / u128::from(sizes(group).max(1));
-                let at = slots.end
-                    - u16::try_from(count).unwrap_or(u16::MAX).clamp(1, slots.end - slots.start - 1);
+                let (slots, size) = (table.ranges.slots(group), sizes(group));
+                // A leader of release 0.3.0 reports no profile.
+                let even = Profile::even(slots.clone(), size);
+                let profile = self.profiles.get(&group).map_or(&even, |(_, profile)| profile);
+                profile.describes(&slots, size).then_some(())?;
                 let is_cramped = |node: &NodeState| {
                     table.placing.holds(group, node.node) && held_bytes(groups, node.node) > node.capacity
                 };
-                let was_merged = members.undone().iter().any(|undone| undone.start < at && at < undone.end);
-                if !nodes.iter().any(is_cramped)
-                    && (was_merged || cuts_much(&(leave.loads)(), slots.clone(), at))
-                {
-                    let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, was_merged };
-                    tracing::info!("{kept}");
-                    self.kept_whole.push(kept);
-                    return None;
-                }
+                let cause_at = |at| {
+                    if members.undone().iter().any(|undone| undone.start < at && at < undone.end) {
+                        return Some(Cause::Undone);
+                    }
+                    cuts_much(&(leave.loads)(), slots.clone(), at).then_some(Cause::CutWork)
+                };
+                let found = boundary(profile, bytes).ok_or(Cause::HeavySlot(size)).and_then(|at| {
+                    cause_at(at).filter(|_| !nodes.iter().any(is_cramped)).map_or(Ok(at), Err)
+                });
+                let at = match found {
+                    Ok(at) => at,
+                    Err(cause) => {
+                        let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, cause };
+                        tracing::info!("{kept}");
+                        self.kept_whole.push(kept);
+                        return None;
+                    }
+                };
                 runtime::mark!("placing.split");
                 voters.sort_unstable();
                 PlacingChange::Split { at, voters }
             }
         })
     }
+}
+
+/// The boundary that gives a new group most nearly `wanted` bytes. Much more would make its nodes the heavy ones, and much less is
+/// not worth a group.
+fn boundary(profile: &Profile, wanted: u64) -> Option<u16> {
+    let helps = |(_, bytes): &(u16, u64)| (wanted / 4..=wanted + wanted / 4).contains(bytes);
+    profile.boundaries().filter(helps).min_by_key(|(_, bytes)| bytes.abs_diff(wanted)).map(|(at, _)| at)
 }
 
 /// The bytes of a node's replicas.

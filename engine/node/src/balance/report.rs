@@ -1,13 +1,16 @@
 //! What a node says of its cores and its requests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::slot::SLOT_COUNT;
+use raft::GroupId;
 use runtime::CoreLoad;
 
+use super::profile::Profile;
 use crate::members::encoding::{Fields, Malformed, put_u16, put_u32, put_u64};
 
-/// The most samples in a report, and of a shard between two reports.
+/// The most samples of clients' requests in a report, and of a shard between two reports.
 const SAMPLES_MAX: usize = 512;
 
 /// The time between two reports, if a finding must hold for `hold_time`.
@@ -31,7 +34,25 @@ pub struct Sample {
     pub requests: u32,
 }
 
-/// The requests of a shard's clients since the last report.
+impl Sample {
+    /// The sample of some requests, before their keys are added.
+    pub fn without_keys(requests: usize) -> Sample {
+        let requests = u32::try_from(requests).unwrap_or(u32::MAX);
+        Sample { first: u16::MAX, last: 0, requests }
+    }
+
+    /// Adds the slot of a key.
+    pub fn widen(&mut self, slot: u16) {
+        (self.first, self.last) = (self.first.min(slot), self.last.max(slot));
+    }
+
+    /// Whether a key was added.
+    pub fn has_keys(&self) -> bool {
+        self.first <= self.last
+    }
+}
+
+/// Requests since the last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Their number.
@@ -47,6 +68,34 @@ impl Traffic {
         self.samples.extend(later.samples);
         self.samples.truncate(SAMPLES_MAX);
     }
+
+    /// The requests in a second, if they have taken `elapsed`.
+    fn rate(&self, elapsed: Duration) -> u32 {
+        u32::try_from(u128::from(self.requests) * 1_000_000 / elapsed.as_micros().max(1)).unwrap_or(u32::MAX)
+    }
+
+    /// At most `count` samples with keys, each with the requests a second that it stands for.
+    fn weighed(&self, count: usize, elapsed: Duration) -> impl Iterator<Item = Sample> {
+        let rate = self.rate(elapsed);
+        let kept = self.samples.iter().step_by(self.samples.len().div_ceil(count.max(1)).max(1));
+        let sampled: u64 = kept.clone().map(|sample| u64::from(sample.requests)).sum();
+        kept.filter(|sample| sample.has_keys()).map(move |sample| {
+            let share = (u64::from(sample.requests) * u64::from(rate)).div_ceil(sampled.max(1));
+            Sample { requests: u32::try_from(share).unwrap_or(rate), ..*sample }
+        })
+    }
+}
+
+/// A shard's part of a report.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShardLoad {
+    pub(crate) core: CoreLoad,
+    /// The requests of its clients.
+    pub(crate) clients: Traffic,
+    /// The commands that its leaders have decided.
+    pub(crate) decided: Traffic,
+    /// Those of the groups that it leads.
+    pub(crate) profiles: BTreeMap<GroupId, Profile>,
 }
 
 /// The load of one node.
@@ -61,23 +110,20 @@ pub(crate) struct Report {
     /// One for each shard.
     pub(crate) cores: Vec<CoreLoad>,
     pub(crate) samples: Vec<Sample>,
+    /// Those of the groups that it leads.
+    pub(crate) profiles: BTreeMap<GroupId, Profile>,
 }
 
 impl Report {
     /// The report of some shards, whose traffic has taken `elapsed`.
-    pub(crate) fn new(wants_balance: bool, shards: Vec<(CoreLoad, Traffic)>, elapsed: Duration) -> Report {
+    pub(crate) fn new(wants_balance: bool, shards: Vec<ShardLoad>, elapsed: Duration) -> Report {
         let (mut report, each_max) =
             (Report { wants_balance, ..Report::default() }, SAMPLES_MAX / shards.len().max(1));
-        for (core, Traffic { requests, samples }) in shards {
-            let rate = u128::from(requests) * 1_000_000 / elapsed.as_micros().max(1);
-            let rate = u32::try_from(rate).unwrap_or(u32::MAX);
-            let kept = samples.iter().step_by(samples.len().div_ceil(each_max).max(1));
-            let sampled: u64 = kept.clone().map(|sample| u64::from(sample.requests)).sum();
-            report.samples.extend(kept.map(|sample| {
-                let share = (u64::from(sample.requests) * u64::from(rate)).div_ceil(sampled.max(1));
-                Sample { requests: u32::try_from(share).unwrap_or(rate), ..*sample }
-            }));
-            report.rate = report.rate.saturating_add(rate);
+        for ShardLoad { core, clients, decided, profiles } in shards {
+            report.samples.extend(clients.weighed(each_max, elapsed));
+            report.samples.extend(decided.weighed(each_max / 4, elapsed));
+            report.profiles.extend(profiles);
+            report.rate = report.rate.saturating_add(clients.rate(elapsed));
             report.cores.push(core);
         }
         report
@@ -104,13 +150,14 @@ impl Report {
             rate: u32::try_from(mean(&|report| report.rate.into())).unwrap_or(u32::MAX),
             cores: (0..newest.cores.len()).map(core).collect(),
             samples: reports.clone().flat_map(|report| &report.samples).copied().collect(),
+            profiles: BTreeMap::new(),
         })
     }
 
-    /// Appends `[wants balance 1][rate 4][free bytes 8][cores 2 ..][samples 2 ..]`. A core is busy 2, used 2, room 2. A sample is first 2,
-    /// last 2, requests 4.
+    /// Appends `[wants balance 1][rate 4][free bytes 8][cores 2 ..][samples 2 ..][profiles 2 ..]`. A core is busy 2,
+    /// used 2, room 2. A sample is first 2, last 2, requests 4. A profile has its group 4 in front.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let count = |len: usize| u16::try_from(len).expect("shards and samples are bounded");
+        let count = |len: usize| u16::try_from(len).expect("shards, samples and groups are bounded");
         out.push(self.wants_balance.into());
         put_u32(out, self.rate);
         put_u64(out, self.free_bytes);
@@ -124,9 +171,14 @@ impl Report {
             [*first, *last].into_iter().for_each(|slot| put_u16(out, slot));
             put_u32(out, *requests);
         }
+        put_u16(out, count(self.profiles.len()));
+        for (group, profile) in &self.profiles {
+            put_u32(out, group.0);
+            profile.encode(out);
+        }
     }
 
-    /// Reads what [`Report::encode`] wrote. Later releases may append fields.
+    /// Reads what [`Report::encode`] wrote. The report of release 0.3.0 ends with the samples, and later releases may append fields.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
         let read = |fields: &mut Fields<'_>| -> Result<Report, Malformed> {
             let mut report = Report {
@@ -145,14 +197,21 @@ impl Report {
                     requests: fields.u32()?,
                 });
             }
+            if fields.0.is_empty() {
+                return Ok(report);
+            }
+            for _ in 0..fields.u16()? {
+                report.profiles.insert(GroupId(fields.u32()?), Profile::decode(fields)?);
+            }
             Ok(report)
         };
         read(&mut Fields(bytes)).ok().filter(|report| {
             let is_share = |core: &CoreLoad| core.busy.max(core.used).max(core.room) <= CoreLoad::WHOLE;
-            let has_slots = |sample: &Sample| sample.first <= sample.last && sample.last < SLOT_COUNT;
+            let has_slots = |sample: &Sample| sample.has_keys() && sample.last < SLOT_COUNT;
             !report.cores.is_empty()
                 && report.cores.iter().all(is_share)
                 && report.samples.iter().all(has_slots)
+                && report.profiles.values().all(Profile::is_sound)
         })
     }
 }

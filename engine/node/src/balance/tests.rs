@@ -75,6 +75,7 @@ impl Model {
                     cores: self.cores(),
                     samples: self.work.clone(),
                     free_bytes: u64::MAX,
+                    ..Report::default()
                 },
             );
             let sizes = |group| self.bytes / u64::from(SLOT_COUNT) * table.ranges.slots(group).len() as u64;
@@ -213,11 +214,11 @@ fn six_nodes(voters: &[[u16; 3]]) -> Members {
 fn spanning(busy: u16, free_bytes: u64) -> Report {
     let cores = vec![CoreLoad { busy, used: busy, room: 1000 - busy }];
     let samples = vec![Sample { first: 0, last: 16_000, requests: 10 }; 50];
-    Report { wants_balance: true, rate: 500, cores, samples, free_bytes }
+    Report { wants_balance: true, rate: 500, cores, samples, free_bytes, ..Report::default() }
 }
 
-#[test]
-fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
+/// What becomes of one group of 1 GiB on three of six nodes, which all give one report: the boundary of its split, or why it stays whole.
+fn split_among_six(report: &Report) -> Result<u16, String> {
     let members = six_nodes(&[[1, 2, 3], [1, 2, 3]]);
     let (table, hold_time) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
     let basis = Basis {
@@ -230,21 +231,35 @@ fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
         group_bytes_max: 4 * GIB,
     };
     let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: hold_time, can_split: true };
-    let place = |report: Report| {
-        let (mut balancer, now) = (Balancer::default(), Time(0) + hold_time);
-        balancer.review(now, &basis);
-        (1..=6).for_each(|id| balancer.hear(now, NodeId(id), report.clone()));
-        let commands = balancer.place(now, &basis, &outlook);
-        (commands, Vec::from_iter(balancer.planner.kept_whole.iter().map(ToString::to_string)))
+    let (mut balancer, now) = (Balancer::default(), Time(0) + hold_time);
+    balancer.review(now, &basis);
+    (1..=6).for_each(|id| balancer.hear(now, NodeId(id), report.clone()));
+    match balancer.place(now, &basis, &outlook)[..] {
+        [Command::Placing { change: PlacingChange::Split { at, .. }, .. }] => Ok(at),
+        [] => Err(balancer.planner.kept_whole.iter().map(ToString::to_string).collect()),
+        ref commands => panic!("{commands:?}"),
+    }
+}
+
+#[test]
+fn a_group_whose_work_a_boundary_would_cut_says_why_new_nodes_stay_empty() {
+    assert!(split_among_six(&spanning(100, 9 * GIB)).unwrap_err().contains("hash tag"));
+    assert_eq!(split_among_six(&Report { samples: spread(1000), ..spanning(100, 9 * GIB) }), Ok(8192));
+}
+
+#[test]
+fn a_split_goes_by_the_sizes_of_the_slots_and_is_left_out_if_it_cannot_help() {
+    let split = |heavy: &[(usize, u64)]| {
+        let mut by_slot = vec![0; SLOT_COUNT.into()];
+        heavy.iter().for_each(|(slot, bytes)| by_slot[*slot] = *bytes);
+        let profiles = [(GroupId(1), Profile::of(0..SLOT_COUNT, &by_slot))].into();
+        split_among_six(&Report { samples: Vec::new(), profiles, ..spanning(100, 9 * GIB) })
     };
-    let (commands, causes) = place(spanning(100, 9 * GIB));
-    assert!(commands.is_empty() && causes[0].contains("hash tag"), "{commands:?} {causes:?}");
-    let (commands, causes) = place(Report { samples: spread(1000), ..spanning(100, 9 * GIB) });
-    assert!(
-        matches!(commands[..], [Command::Placing { change: PlacingChange::Split { .. }, .. }]),
-        "{commands:?}"
-    );
-    assert!(causes.is_empty());
+    assert_eq!(split(&[(20, GIB / 2), (21, GIB / 2)]), Ok(21));
+    for slot in [0, 5000, 16_383] {
+        assert!(split(&[(slot, GIB)]).unwrap_err().contains("one large key"));
+    }
+    assert_eq!(split(&[(20, 1000), (21, 1000)]), Err(String::new()), "the profile is outdated");
 }
 
 #[test]
@@ -287,10 +302,15 @@ fn nothing_moves_while_it_is_off_or_a_tool_holds_it() {
 fn a_report_keeps_its_rate_in_few_samples_and_no_damaged_one_panics() {
     let traffic =
         Traffic { requests: 50_000, samples: vec![Sample { first: 1, last: 2, requests: 16 }; 500] };
-    let report = Report::new(true, vec![(CoreLoad::default(), traffic); 4], Duration::from_millis(500));
+    let profiles = [(GroupId(1), Profile::of(0..3, &[5, 0, 70]))].into();
+    let load = ShardLoad { clients: traffic, profiles, ..ShardLoad::default() };
+    let report = Report::new(true, vec![load; 4], Duration::from_millis(500));
     assert_eq!((report.rate, report.samples.len(), report.samples[0].requests), (400_000, 500, 800));
     let mut bytes = Vec::new();
-    Report { samples: spread(9000)[..40].into(), ..report }.encode(&mut bytes);
+    let report = Report { samples: spread(9000)[..40].into(), ..report };
+    let (released, released_len) = (Report { profiles: [].into(), ..report.clone() }, 17 + 4 * 6 + 40 * 8);
+    report.encode(&mut bytes);
+    assert_eq!([&bytes[..], &bytes[..released_len]].map(Report::decode), [Some(report), Some(released)]);
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..300 {
         let (mut damaged, mut model) = (bytes.clone(), Model::new(2, Vec::new()));
@@ -299,6 +319,7 @@ fn a_report_keeps_its_rate_in_few_samples_and_no_damaged_one_panics() {
             model.balancer.hear(Time(0), NodeId(1), report);
             model.pass(1);
         }
-        assert_eq!(Report::decode(&bytes[..random.usize(..bytes.len())]), None);
+        let len = random.usize(..bytes.len());
+        assert_eq!(Report::decode(&bytes[..len]).is_some(), len == released_len);
     }
 }

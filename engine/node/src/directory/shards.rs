@@ -12,7 +12,7 @@ use super::dataset::{self, DatasetFacts};
 use super::serial::SerialCounts;
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
-use crate::balance::Traffic;
+use crate::balance::{ShardLoad, Traffic};
 use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 
@@ -47,8 +47,7 @@ pub struct ShardFacts {
     key_counts: Mutex<Vec<KeyCount>>,
     /// Its thread, once that runs.
     pub(crate) thread: OnceLock<MeteredThread>,
-    /// The load of that thread's core, and the requests of its clients since the last report.
-    load: Mutex<(CoreLoad, Traffic)>,
+    load: Mutex<ShardLoad>,
     recent_load: Mutex<Option<CoreLoad>>,
     /// The time that its state machines have worked since its load was measured.
     pub(crate) machine_us: AtomicU64,
@@ -67,8 +66,13 @@ impl ShardFacts {
         self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Its part of the next report.
+    pub(crate) fn load(&self) -> MutexGuard<'_, ShardLoad> {
+        self.load.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn set_core_load(&self, core: CoreLoad) {
-        self.load.lock().unwrap_or_else(PoisonError::into_inner).0 = core;
+        self.load().core = core;
     }
 
     /// The load of its core in the last tenth of a second. `None`: too few connections are busy for that to be measured.
@@ -82,13 +86,14 @@ impl ShardFacts {
 
     /// Adds requests of its clients to the next report.
     pub fn add_traffic(&self, traffic: Traffic) {
-        self.load.lock().unwrap_or_else(PoisonError::into_inner).1.add(traffic);
+        self.load().clients.add(traffic);
     }
 
     /// Takes its part of a report.
-    pub(crate) fn take_load(&self) -> (CoreLoad, Traffic) {
-        let (core, traffic) = &mut *self.load.lock().unwrap_or_else(PoisonError::into_inner);
-        (*core, std::mem::take(traffic))
+    pub(crate) fn take_load(&self) -> ShardLoad {
+        let load = &mut *self.load();
+        let lasting = ShardLoad { core: load.core, profiles: load.profiles.clone(), ..ShardLoad::default() };
+        std::mem::replace(load, lasting)
     }
 
     /// Publishes how many keys its groups have.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use net::steps::{Spared, Step, StepAction};
 use node::app::bundle::Bundle;
 use node::app::rounds::{RoundBundle, Shares};
+use node::balance::{Profile, Traffic};
 use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
@@ -98,7 +99,11 @@ impl App for Kv {
             Matter::Commands { commands, are_forwarded, may_span, group, term, proposed } => {
                 self.group.may_span.set(may_span);
                 self.group.decider.borrow_mut().begin_round(group, term, proposed, are_forwarded);
-                self.decide_commands((unix_ms, are_forwarded), commands)
+                let samples = &self.group.script_samples;
+                let commands = &mut commands.inspect(|command| samples.begin(command));
+                let decided = self.decide_commands((unix_ms, are_forwarded), commands);
+                samples.end();
+                decided
             }
             Matter::Due(request) => self
                 .due_before(unix_ms, request)
@@ -305,6 +310,14 @@ impl App for Kv {
             },
             has_locks: Some(self.has_neighbours()),
         }
+    }
+
+    fn profile(&self) -> Option<Profile> {
+        Some(Profile::of(self.counts.slots(), &self.counts.bytes_by_slot()))
+    }
+
+    fn take_traffic(&self) -> Traffic {
+        self.group.script_samples.review()
     }
 
     fn relay_events(&mut self, put: &mut dyn FnMut(Addressee, &[u8])) {

@@ -140,7 +140,7 @@ impl Kv {
                     && self.counting.pass.is_none()
                     && !self.is_hidden(position) =>
             {
-                self.counts.weigh(db, old.bytes, new.bytes);
+                self.counts.weigh(db, position, old.bytes, new.bytes);
             }
             _ => self.count_any(db, position, change, after),
         }
@@ -175,7 +175,7 @@ impl Kv {
         for counts in all.into_iter().flatten() {
             counts.count(db, position, before.is_some(), after.is_some());
             counts.count_expiring(db, old.expires.is_some(), new.expires.is_some());
-            counts.weigh(db, old.bytes, new.bytes);
+            counts.weigh(db, position, old.bytes, new.bytes);
         }
         self.change_deadline(position, old.expires, new.expires);
     }
@@ -251,7 +251,7 @@ impl Kv {
             if let Some(db) = self.databases.of(position).filter(|_| !self.is_hidden(position)) {
                 pass.counts.count(db, position, false, true);
                 pass.counts.count_expiring(db, false, weight.expires.is_some());
-                pass.counts.weigh(db, 0, weight.bytes);
+                pass.counts.weigh(db, position, 0, weight.bytes);
             }
         }
         (pass.rounds, pass.to) = (if to == pass.to { pass.rounds + 1 } else { 0 }, to);

@@ -28,23 +28,25 @@ struct OfDatabase {
     expiring: usize,
     /// The memory that the keys would take. It is saved apart, with the [sizes](super::counting::Sizes).
     bytes: u64,
-    slot_lens: SlotLens,
+    by_slot: BySlot,
 }
 
-/// The number of keys in each slot, by partition. Nothing is allocated before there is a key.
+/// The keys of each slot, by partition. Nothing is allocated before there is a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SlotLens(Vec<Option<Box<OfPartition>>>);
+struct BySlot(Vec<Option<Box<OfPartition>>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct OfPartition {
     sum: usize,
     lens: [u32; SLOTS],
+    /// Their sizes. No checkpoint has these, so they lack the keys that were neither written nor weighed since the start.
+    bytes: [u64; SLOTS],
 }
 
-impl SlotLens {
+impl BySlot {
     /// From the numbers of some slots.
-    fn of(slots: Range<u16>, lens: impl Iterator<Item = u32>) -> SlotLens {
-        let mut all = SlotLens::default();
+    fn of(slots: Range<u16>, lens: impl Iterator<Item = u32>) -> BySlot {
+        let mut all = BySlot::default();
         slots
             .zip(lens)
             .filter(|(slot, len)| *len > 0 && *slot < redis::SLOT_COUNT)
@@ -53,10 +55,21 @@ impl SlotLens {
     }
 
     fn get(&self, slot: u16) -> u32 {
-        self.0
-            .get(usize::from(slot) / SLOTS)
-            .and_then(Option::as_ref)
-            .map_or(0, |partition| partition.lens[usize::from(slot) % SLOTS])
+        self.partition(slot).map_or(0, |partition| partition.lens[usize::from(slot) % SLOTS])
+    }
+
+    fn bytes(&self, slot: u16) -> u64 {
+        self.partition(slot).map_or(0, |partition| partition.bytes[usize::from(slot) % SLOTS])
+    }
+
+    fn partition(&self, slot: u16) -> Option<&OfPartition> {
+        self.0.get(usize::from(slot) / SLOTS)?.as_deref()
+    }
+
+    #[inline]
+    fn weigh(&mut self, slot: u16, before: u64, after: u64) {
+        let bytes = &mut self.partition_mut(slot).bytes[usize::from(slot) % SLOTS];
+        *bytes = bytes.saturating_add(after).saturating_sub(before);
     }
 
     #[inline]
@@ -65,7 +78,7 @@ impl SlotLens {
             self.0.resize(PARTITIONS, None);
         }
         self.0[usize::from(slot) / SLOTS]
-            .get_or_insert_with(|| Box::new(OfPartition { sum: 0, lens: [0; SLOTS] }))
+            .get_or_insert_with(|| Box::new(OfPartition { sum: 0, lens: [0; SLOTS], bytes: [0; SLOTS] }))
     }
 
     #[inline]
@@ -78,7 +91,7 @@ impl SlotLens {
     /// Takes a key off a slot. False: it has none.
     #[inline]
     fn take_one(&mut self, slot: u16) -> bool {
-        let OfPartition { sum, lens } = self.partition_mut(slot);
+        let OfPartition { sum, lens, .. } = self.partition_mut(slot);
         let len = &mut lens[usize::from(slot) % SLOTS];
         len.checked_sub(1).map(|less| (*len, *sum) = (less, *sum - 1)).is_some()
     }
@@ -93,7 +106,7 @@ impl SlotLens {
     }
 
     /// Moves some partitions to another one.
-    fn hand_over(&mut self, to: &mut SlotLens, partitions: Range<usize>) {
+    fn hand_over(&mut self, to: &mut BySlot, partitions: Range<usize>) {
         if let Some(own) = self.0.get_mut(partitions.clone()) {
             to.0.resize_with(PARTITIONS, || None);
             to.0[partitions].swap_with_slice(own);
@@ -137,9 +150,28 @@ impl Counts {
     }
 
     /// Records that a key's size has changed.
-    pub(super) fn weigh(&mut self, db: u8, before: u64, after: u64) {
-        let bytes = &mut self.databases[usize::from(db)].bytes;
-        *bytes = bytes.saturating_add(after).saturating_sub(before);
+    #[inline]
+    pub(super) fn weigh(&mut self, db: u8, position: Position, before: u64, after: u64) {
+        if before != after {
+            let OfDatabase { bytes, by_slot, .. } = &mut self.databases[usize::from(db)];
+            *bytes = bytes.saturating_add(after).saturating_sub(before);
+            by_slot.weigh(position.slot(), before, after);
+        }
+    }
+
+    /// The size of each slot. Bytes whose slot is unknown are shared equally among the keys.
+    pub(super) fn bytes_by_slot(&self) -> Vec<u64> {
+        let mut all = vec![0_u64; self.slots.len()];
+        for OfDatabase { len, bytes, by_slot, .. } in self.databases.iter().filter(|own| own.len > 0) {
+            let unknown = self.slots().fold(*bytes, |rest, slot| rest.saturating_sub(by_slot.bytes(slot)));
+            let of_key = unknown.div_ceil(*len as u64);
+            for (sum, slot) in all.iter_mut().zip(self.slots()) {
+                let keys = u64::from(by_slot.get(slot));
+                let known = if keys > 0 { by_slot.bytes(slot) } else { 0 };
+                *sum = sum.saturating_add(known).saturating_add(of_key.saturating_mul(keys));
+            }
+        }
+        all
     }
 
     fn some_expire(&self) -> bool {
@@ -163,12 +195,12 @@ impl Counts {
 
     /// How many keys of database 0 a slot has.
     pub(super) fn slot_len(&self, slot: u16) -> usize {
-        self.databases[0].slot_lens.get(slot) as usize
+        self.databases[0].by_slot.get(slot) as usize
     }
 
     /// The slot of the key of database 0 that has `before` keys before it.
     pub(super) fn slot_of_nth(&self, before: usize) -> Option<u16> {
-        self.databases[0].slot_lens.slot_of_nth(before)
+        self.databases[0].by_slot.slot_of_nth(before)
     }
 
     /// Counts a key that was created or deleted.
@@ -181,10 +213,10 @@ impl Counts {
         let is_own = self.slots.contains(&slot);
         if exists {
             if is_own {
-                database.slot_lens.add(slot, 1);
+                database.by_slot.add(slot, 1);
             }
             database.len += 1;
-        } else if !is_own || database.slot_lens.take_one(slot) {
+        } else if !is_own || database.by_slot.take_one(slot) {
             // An estimate may be too low. The total never falls below the sum of the slots' counts.
             database.len -= 1;
         }
@@ -227,12 +259,15 @@ impl Counts {
             .databases
             .iter_mut()
             .zip(&arrived.databases)
-            .filter(|(own, other)| own.len + other.len > 0 || !own.slot_lens.0.is_empty())
+            .filter(|(own, other)| own.len + other.len > 0 || !own.by_slot.0.is_empty())
         {
             let lens =
-                slots.clone().map(|slot| own.slot_lens.get(slot).saturating_add(other.slot_lens.get(slot)));
-            (own.len, own.slot_lens) =
-                (lens.clone().map(|len| len as usize).sum(), SlotLens::of(slots.clone(), lens));
+                slots.clone().map(|slot| own.by_slot.get(slot).saturating_add(other.by_slot.get(slot)));
+            let mut by_slot = BySlot::of(slots.clone(), lens.clone());
+            for (slot, _) in slots.clone().zip(lens.clone()).filter(|(_, len)| *len > 0) {
+                by_slot.weigh(slot, 0, own.by_slot.bytes(slot).saturating_add(other.by_slot.bytes(slot)));
+            }
+            (own.len, own.by_slot) = (lens.map(|len| len as usize).sum(), by_slot);
             (own.expiring, own.bytes) =
                 (own.expiring + other.expiring, own.bytes.saturating_add(other.bytes));
         }
@@ -242,8 +277,8 @@ impl Counts {
     /// The counts for a worker: the slots of its partitions, and copies of the sums.
     pub(super) fn lend(&mut self, partitions: &Range<usize>) -> Counts {
         let databases = self.databases.each_mut().map(|own| {
-            let mut lent = OfDatabase { slot_lens: SlotLens::default(), ..*own };
-            own.slot_lens.hand_over(&mut lent.slot_lens, partitions.clone());
+            let mut lent = OfDatabase { by_slot: BySlot::default(), ..*own };
+            own.by_slot.hand_over(&mut lent.by_slot, partitions.clone());
             lent
         });
         Counts { slots: self.slots(), databases }
@@ -256,7 +291,7 @@ impl Counts {
             for ((own, lent), (len, expiring, bytes)) in
                 self.databases.iter_mut().zip(&mut lent.databases).zip(before)
             {
-                lent.slot_lens.hand_over(&mut own.slot_lens, partitions.clone());
+                lent.by_slot.hand_over(&mut own.by_slot, partitions.clone());
                 own.len = own.len.saturating_add(lent.len).saturating_sub(len);
                 own.expiring = own.expiring.saturating_add(lent.expiring).saturating_sub(expiring);
                 own.bytes = own.bytes.saturating_add(lent.bytes).saturating_sub(bytes);
@@ -334,7 +369,7 @@ impl OfDatabase {
     fn save(&self, slots: Range<u16>, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.len as u64).to_le_bytes());
         for slot in slots {
-            out.extend_from_slice(&self.slot_lens.get(slot).to_le_bytes());
+            out.extend_from_slice(&self.by_slot.get(slot).to_le_bytes());
         }
     }
 
@@ -342,13 +377,13 @@ impl OfDatabase {
         let (len, rest) = number(bytes)?;
         let (lens, rest) =
             rest.split_at_checked(4 * slots.len()).ok_or_else(|| wrong("are not one for each slot"))?;
-        let slot_lens: Vec<u32> = lens.as_chunks().0.iter().map(|&len| u32::from_le_bytes(len)).collect();
-        let counted = slot_lens.iter().try_fold(0_usize, |sum, &len| sum.checked_add(len as usize));
+        let by_slot: Vec<u32> = lens.as_chunks().0.iter().map(|&len| u32::from_le_bytes(len)).collect();
+        let counted = by_slot.iter().try_fold(0_usize, |sum, &len| sum.checked_add(len as usize));
         if counted.is_none_or(|counted| counted > len) {
             return Err(wrong("do not add up"));
         }
-        let slot_lens = SlotLens::of(slots, slot_lens.into_iter());
-        Ok((Self { len, expiring: 0, bytes: 0, slot_lens }, rest))
+        let by_slot = BySlot::of(slots, by_slot.into_iter());
+        Ok((Self { len, expiring: 0, bytes: 0, by_slot }, rest))
     }
 }
 
@@ -393,6 +428,24 @@ mod tests {
         counts.clear(Some(3));
         assert_eq!((counts.len(), counts.slot_len(12_182), counts.some_expire()), (1, 1, false));
         assert_eq!(counts.save()[1], 0, "as the first release has it");
+    }
+
+    #[test]
+    fn slots_keep_their_sizes_through_a_move_and_share_those_of_a_checkpoint() {
+        let (mut counts, mut arrived) = (Counts::new(10..13), Counts::new(13..14));
+        for (is_own, db, slot, bytes) in
+            [(true, 0, 10, 5), (true, 0, 11, 900), (true, 2, 11, 7), (false, 0, 13, 40)]
+        {
+            let counts = if is_own { &mut counts } else { &mut arrived };
+            counts.count(db, Position::slot_start(slot), false, true);
+            counts.weigh(db, Position::slot_start(slot), 0, bytes);
+        }
+        counts.set_slots(10..14, Some(&arrived));
+        assert_eq!(counts.bytes_by_slot(), [5, 907, 0, 40]);
+        let mut started = Counts::restore(&counts.save()).unwrap();
+        started.set_bytes(counts.bytes_by_database());
+        started.weigh(0, Position::slot_start(13), 40, 1040);
+        assert_eq!(started.bytes_by_slot(), [315, 322, 0, 1315]);
     }
 
     #[test]

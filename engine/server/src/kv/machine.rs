@@ -73,6 +73,7 @@ pub(super) struct OfGroup {
     pub(super) participant: RefCell<Participant>,
     /// The scripts that are being decided may become transactions.
     pub(super) may_span: Cell<bool>,
+    pub(super) script_samples: super::script_samples::ScriptSamples,
     /// The running Commit has pieces, so a FLUSHALL in it must leave the parts of the store.
     pub(super) keeps_parts: bool,
     /// What it has still to send of the slots that it gives away.

@@ -32,6 +32,7 @@ pub(crate) mod removals;
 pub(crate) mod round;
 mod sampling;
 pub mod saved;
+mod script_samples;
 mod share;
 mod stages;
 #[cfg(test)]

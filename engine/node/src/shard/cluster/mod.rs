@@ -17,7 +17,7 @@
 //! | `checkup.rs` | whether this node is sick, and what it tells the others of that |
 //! | `missing.rs` | log lines about nodes that are missing |
 
-mod balancing;
+pub(super) mod balancing;
 mod bootstrap;
 mod checkup;
 mod level_wait;

@@ -58,14 +58,13 @@ impl Sampler {
 
 /// `None`: the requests name no key.
 fn sample_of(unit: &[(RequestHead, RequestBody<'_>)]) -> Option<Sample> {
-    let (mut first, mut last) = (u16::MAX, 0);
+    let mut sample = Sample::without_keys(unit.len());
     let mut add = |command: &Command<'_>| {
-        let mut widen = |slot| (first, last) = (first.min(slot), last.max(slot));
-        command.for_each_key(|_, key| widen(key_slot(key)));
+        command.for_each_key(|_, key| sample.widen(key_slot(key)));
         // A SCAN asks one group at a time.
         command.for_each_call(|call| {
             if call.reaches_all() && !call.is_named("scan") {
-                [0, SLOT_COUNT - 1].into_iter().for_each(&mut widen);
+                [0, SLOT_COUNT - 1].into_iter().for_each(|slot| sample.widen(slot));
             }
         });
     };
@@ -79,5 +78,5 @@ fn sample_of(unit: &[(RequestHead, RequestBody<'_>)]) -> Option<Sample> {
             RequestBody::Owned(bytes) => Command::unwrapped(bytes).iter().for_each(&mut add),
         }
     }
-    (first <= last).then(|| Sample { first, last, requests: u32::try_from(unit.len()).unwrap_or(u32::MAX) })
+    sample.has_keys().then_some(sample)
 }

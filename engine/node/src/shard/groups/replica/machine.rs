@@ -15,6 +15,7 @@ use snapshot::{Item, Store};
 
 use crate::app::bundle::Bundle;
 use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
+use crate::balance::{Profile, Traffic};
 use crate::base::health::Doing;
 use crate::members::Members;
 
@@ -172,6 +173,16 @@ impl Machine {
     #[inline]
     pub(crate) fn status(&self) -> Status {
         self.inspect(|machine| machine.status(None)).unwrap_or(Status::NONE)
+    }
+
+    /// See [`App::profile`].
+    pub(crate) fn profile(&self) -> Option<Profile> {
+        self.inspect(|machine| machine.profile()).flatten()
+    }
+
+    /// See [`App::take_traffic`].
+    pub(crate) fn take_traffic(&self) -> Traffic {
+        self.inspect(|machine| machine.take_traffic()).unwrap_or_default()
     }
 
     /// The bytes of its checkpoint that were deleted or replaced since the last flush began.

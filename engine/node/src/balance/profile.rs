@@ -1,0 +1,128 @@
+//! How the bytes of a group are spread over its slots.
+
+use std::ops::Range;
+
+use net::slot::SLOT_COUNT;
+
+use crate::members::encoding::{Fields, Malformed, put_u16, put_u64};
+
+/// A profile is exact around each slot in which another of this many equal parts of the bytes is complete.
+const PARTS: u64 = 16;
+/// The share of all bytes.
+const WHOLE: u16 = u16::MAX;
+
+/// Whether a group has changed its size so little that what was found of its slots still holds.
+pub(super) fn are_alike(then_bytes: u64, bytes: u64) -> bool {
+    then_bytes.abs_diff(bytes) <= bytes / 4
+}
+
+/// A boundary, and the share of the bytes that lie before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Mark {
+    at: u16,
+    below: u16,
+}
+
+/// The bytes of a group's slots, in short. They count as even between two marks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Profile {
+    /// They rise from the group's first slot to the end of its slots.
+    marks: Vec<Mark>,
+    /// The size of the group when the profile was taken.
+    pub(crate) bytes: u64,
+}
+
+impl Profile {
+    /// The profile of some slots, which have the sizes `by_slot`.
+    pub fn of(slots: Range<u16>, by_slot: &[u64]) -> Profile {
+        let bytes = by_slot.iter().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
+        let share =
+            |part: u64| u16::try_from(u128::from(part) * u128::from(WHOLE) / u128::from(bytes.max(1)));
+        let (mut marks, part) = (vec![Mark { at: slots.start, below: 0 }], bytes.div_ceil(PARTS).max(1));
+        let (mut below, mut next) = (0_u64, part);
+        for (slot, own) in slots.clone().zip(by_slot) {
+            let around = [(slot, below), (slot + 1, below.saturating_add(*own))];
+            below = around[1].1;
+            if below >= next || below == bytes && *own > 0 {
+                next = (below / part).saturating_add(1).saturating_mul(part);
+                marks.extend(around.map(|(at, part)| Mark { at, below: share(part).unwrap_or(WHOLE) }));
+            }
+        }
+        marks.push(Mark { at: slots.end, below: WHOLE });
+        marks.dedup_by_key(|mark| mark.at);
+        Profile { marks, bytes }
+    }
+
+    /// The profile of slots that have equal sizes.
+    pub(super) fn even(slots: Range<u16>, bytes: u64) -> Profile {
+        Profile { bytes, ..Profile::of(slots, &[]) }
+    }
+
+    /// Whether it still describes a group with these slots and this size.
+    pub(super) fn describes(&self, slots: &Range<u16>, bytes: u64) -> bool {
+        let ends = [self.marks.first(), self.marks.last()].map(|mark| mark.map(|mark| mark.at));
+        ends == [Some(slots.start), Some(slots.end)] && are_alike(self.bytes, bytes)
+    }
+
+    /// Each boundary among the slots, with the bytes that lie behind it.
+    pub(super) fn boundaries(&self) -> impl Iterator<Item = (u16, u64)> {
+        let all = self.marks.iter().zip(&self.marks[1..]).flat_map(move |(from, to)| {
+            let (width, rise) = (u128::from(to.at - from.at), u128::from(to.below - from.below));
+            (from.at..to.at).map(move |at| {
+                let above = u128::from(WHOLE - from.below) * width - rise * u128::from(at - from.at);
+                let bytes = u128::from(self.bytes) * above / (u128::from(WHOLE) * width);
+                (at, u64::try_from(bytes).unwrap_or(self.bytes))
+            })
+        });
+        all.skip(1)
+    }
+
+    /// Appends `[bytes 8][marks 2 ..]`. A mark is boundary 2, share 2.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.bytes);
+        put_u16(out, u16::try_from(self.marks.len()).expect("a slot has one mark at most"));
+        self.marks.iter().flat_map(|mark| [mark.at, mark.below]).for_each(|field| put_u16(out, field));
+    }
+
+    /// Reads what [`Profile::encode`] wrote.
+    pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Profile, Malformed> {
+        let (bytes, count) = (fields.u64()?, fields.u16()?);
+        let marks = (0..count).map(|_| Ok(Mark { at: fields.u16()?, below: fields.u16()? }));
+        Ok(Profile { marks: marks.collect::<Result<_, Malformed>>()?, bytes })
+    }
+
+    /// Whether its marks rise, within the slots that exist.
+    pub(super) fn is_sound(&self) -> bool {
+        self.marks.last().is_some_and(|last| last.at <= SLOT_COUNT)
+            && self.marks.is_sorted_by(|one, next| one.at < next.at && one.below <= next.below)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_is_right_within_a_part_and_exact_around_heavy_slots() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..200 {
+            let slots = random.u16(..100)..random.u16(102..900);
+            let mut by_slot = Vec::from_iter(slots.clone().map(|_| random.u64(..3) << random.u8(..20)));
+            let heavy = random.usize(1..by_slot.len());
+            by_slot[heavy] = 1 << 30;
+            let profile = Profile::of(slots.clone(), &by_slot);
+            assert!(profile.is_sound() && profile.describes(&slots, profile.bytes));
+            assert!(profile.boundaries().map(|(at, _)| at).eq(slots.start + 1..slots.end));
+            for (place, (_, bytes)) in (1..).zip(profile.boundaries()) {
+                let is_exact = place == heavy || place == heavy + 1;
+                let error_max = profile.bytes / if is_exact { 60_000 } else { PARTS - 1 };
+                assert!(bytes.abs_diff(by_slot[place..].iter().sum()) <= error_max);
+            }
+        }
+    }
+
+    #[test]
+    fn even_slots_have_equal_shares() {
+        assert!(Profile::even(4..8, 400).boundaries().eq([(5, 300), (6, 200), (7, 100)]));
+    }
+}
