@@ -25,11 +25,12 @@ pub(super) fn slot_move(lab: &Lab<'_>) -> Result<Figures> {
         site.bench(&format!("--load --keys {keys} --value 128 --random-values -P 64 -n 1"), &[1])?;
         await_compactions(&site.processes())?;
         let before = calm_load(&mut site, load)?;
-        let split =
-            |site: &mut Site| wait("the move", || site.tool("group split 1 --at 1 --wait 10h").map(|_| true));
-        let (seconds, during) = site.beside_load(load, split)?;
+        let ((seconds, cpu), during) = site.beside_load(load, |site| {
+            site.with_cpu(|| wait("the move", || site.tool("group split 1 --at 1 --wait 10h").map(|_| true)))
+        })?;
         figures.note("keys of 128 bytes that move", keys as f64);
         figures.note("seconds of the move", seconds);
+        figures.note("seconds of CPU, with that of the load", cpu[0]);
         note_latencies(&mut figures, &before, &during);
     }
     Ok(figures)
@@ -90,6 +91,55 @@ pub(super) fn nine_over_three(lab: &Lab<'_>) -> Result<Figures> {
             figures.add(row, "9 nodes", nine[at]);
             figures.add(row, "ratio", nine[at] / three[at]);
         }
+    }
+    Ok(figures)
+}
+
+/// A row of the table `joins`.
+struct Joining {
+    row: &'static str,
+    flags: &'static str,
+    pipeline: u16,
+}
+
+const JOINS: [Joining; 3] = [
+    Joining { row: "no pipeline", flags: "", pipeline: 1 },
+    Joining { row: "pipelines of 16", flags: "", pipeline: 16 },
+    Joining {
+        row: "pipelines of 16, `--pipeline-order false`",
+        flags: "--pipeline-order false",
+        pipeline: 16,
+    },
+];
+
+/// Six nodes join three that plain clients keep busy. Each node is held to a tenth of a core.
+pub(super) fn joins(lab: &Lab<'_>) -> Result<Figures> {
+    let mut figures = Figures::default();
+    let rows = JOINS.iter().filter(|joining| lab.wants(joining.row));
+    for &Joining { row, flags, pipeline } in rows.flat_map(|row| (0..lab.scope.rounds).map(move |_| row)) {
+        let mut site = Site::start(lab, Options { spare: 6, ..options(3, 1, flags) })?;
+        let load = &*format!("--keys 100000 -c 288 -P {pipeline}");
+        let hold = |site: &mut Site, id| {
+            let process = site.cluster.process_id(id).context("a node has ended")?;
+            ControlGroup::hold_process(process, 10).map(|limit| site.limits.push(limit))
+        };
+        let rate = |site: &Site, targets: &[u16]| {
+            site.bench(&format!("{load} --warmup 2s --duration 8s"), targets).map(|served| served.rate)
+        };
+        site.bench(&format!("{load} --load -n 1"), &[1])?;
+        FOUNDERS.iter().try_for_each(|id| hold(&mut site, *id))?;
+        let (before, whole) = (rate(&site, FOUNDERS)?, holdings(&site, "bytes")?[0]);
+        let (seconds, during) = site.beside_load((load, FOUNDERS), |site| {
+            (4..=9).try_for_each(|id| site.launch(id, &[]).and_then(|()| hold(site, id)))?;
+            await_rest(site)
+        })?;
+        let after = rate(&site, &Vec::from_iter(1..=9))?;
+        figures.add(row, "3 nodes, a second", before);
+        figures.add(row, "9 nodes", after);
+        figures.add(row, "ratio", after / before);
+        figures.add(row, "the fullest node's part of the bytes", largest(&holdings(&site, "bytes")?) / whole);
+        figures.add(row, "seconds to rest", seconds);
+        figures.add(row, "failed requests", during.failed);
     }
     Ok(figures)
 }

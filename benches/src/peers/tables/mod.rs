@@ -68,6 +68,8 @@ enum Table {
     Growth,
     /// Nine nodes over three, each held to a share of a core. Needs root and cgroups v1.
     Nodes,
+    /// Six nodes join three beside plain clients, each held to a share of a core. Needs root and cgroups v1.
+    Joins,
     /// Fifty nodes rest, restart in turn, and lose a zone.
     Fifty,
     /// The memory of small and large values of each type, beside Redis.
@@ -107,6 +109,7 @@ impl Table {
             Table::Move => growth::slot_move(lab),
             Table::Growth => growth::three_to_nine(lab),
             Table::Nodes => growth::nine_over_three(lab),
+            Table::Joins => growth::joins(lab),
             Table::Fifty => growth::fifty(lab),
             Table::Memory => memory::measure(lab),
             Table::Map => map::measure(lab),
