@@ -125,9 +125,7 @@ impl Reach for Kv {
         let mut claim = Claim { is_whole: call.reaches_all(), ..Claim::default() };
         let (slots, mut is_foreign) = (self.slots(), claim.is_whole);
         call.for_each_key(|db, key| {
-            let slot = key_slot(key);
-            self.group.script_samples.note(slot);
-            is_foreign |= !slots.contains(&slot);
+            is_foreign |= !slots.contains(&key_slot(key));
             claim.numbers.extend(participant.has_holders().then(|| lock_number(db, key)));
         });
         participant.obstacle = match is_foreign && self.group.may_span.get() {

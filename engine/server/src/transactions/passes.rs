@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redis::Decider;
 use redis::cross_group::{AtMiss, Borrowed, Fetch, Pass, Settled, script_time_ms};
 use redis::notice::Tuning;
+use redis::{Command, Decider};
 use runtime::pulse;
 
 use super::attempts::give_back;
@@ -74,10 +74,11 @@ impl<'l> Fetcher<'l> {
         while !borrowed.needs.borrow().is_empty() {
             let (began, bytes_before) = (self.link.now(), borrowed.bytes());
             let round = borrowed.needs.borrow_mut().take_round();
-            for Granted { group, needs, answer } in self.link.lock(round, false, self.patience).await? {
+            let granted = self.link.lock(round, false, self.patience).await;
+            self.waited.update(|waited| waited + self.link.now().saturating_sub(began));
+            for Granted { group, needs, answer } in granted? {
                 borrowed.take_answer(group, needs, answer).ok_or(MALFORMED)?;
             }
-            self.waited.update(|waited| waited + self.link.now().saturating_sub(began));
             if borrowed.bytes() > bytes_before {
                 self.check_limits(borrowed.bytes())?;
             }
@@ -180,6 +181,15 @@ impl<'l> Run<'l> {
         let (mut spent, mut saved) = (Duration::ZERO, GUESSING_TIME);
         loop {
             self.decider = None;
+            if fetcher.is_alone && spent > GUESSING_TIME && items.first().is_some_and(runs_script) {
+                // A script that is long under way can be killed between its passes too.
+                pulse::begin_script();
+                fetcher.fetch(borrowed);
+                if pulse::end_script() {
+                    self.kill(items, 0);
+                }
+                fetcher.failure.take().map_or(Ok(()), Err)?;
+            }
             fetcher.fetch_all(borrowed).await?;
             let places: Vec<usize> =
                 (0..items.len()).filter(|place| !self.refused.contains_key(place)).collect();
@@ -192,8 +202,7 @@ impl<'l> Run<'l> {
             spent += pulse::duration_of(pulse::counted_by_task().wrapping_sub(before), pulse::UNIT);
             saved += FETCH_TIME * u32::try_from(borrowed.misses()).unwrap_or(u32::MAX);
             if let Pass::Killed(at) = pass {
-                items[places[at]].note_kill();
-                self.refused.insert(places[at], redis::KILLED.to_owned());
+                self.kill(items, places[at]);
                 fetcher.failure.take().map_or(Ok(()), Err)?;
                 continue;
             }
@@ -227,6 +236,11 @@ impl<'l> Run<'l> {
         }
     }
 
+    fn kill(&mut self, items: &mut [Item], place: usize) {
+        items[place].note_kill();
+        self.refused.insert(place, redis::KILLED.to_owned());
+    }
+
     fn pass<'r>(
         &mut self,
         borrowed: &mut Borrowed<'_>,
@@ -244,4 +258,14 @@ impl<'l> Run<'l> {
         self.decider = is_held.then_some(held);
         Ok(pass)
     }
+}
+
+/// Whether a request is or contains a script or a function.
+fn runs_script(item: &Item) -> bool {
+    const NAMES: [&str; 6] = ["eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"];
+    let mut has_one = false;
+    if let Some(command) = Command::unwrapped(&item.bytes) {
+        command.for_each_call(|call| has_one |= NAMES.iter().any(|name| call.is_named(name)));
+    }
+    has_one
 }

@@ -24,6 +24,8 @@ pub(crate) enum Mishap {
     LostRelease,
     /// The same befalls the Lock behind this many others.
     LostLock(u32),
+    /// SCRIPT KILL comes while the step with this number is under way.
+    KillAtStep(usize),
 }
 
 impl Mishap {
@@ -105,6 +107,9 @@ impl FakeCluster {
             }
             for Outgoing { id, kind, bytes, .. } in transactions.coordinator.take_outgoing() {
                 let is_lost = self.mishap.take_if(|mishap| mishap.strikes(&bytes)).is_some();
+                if self.mishap.take_if(|mishap| *mishap == Mishap::KillAtStep(self.steps)).is_some() {
+                    assert_eq!(transactions.kill_scripts(), 1);
+                }
                 self.steps += 1;
                 self.logged_bytes += if kind == Kind::Write { bytes.len() } else { 0 };
                 transactions.coordinator.now.update(|now| now + self.round_trip);
@@ -216,6 +221,14 @@ fn a_killed_script_does_not_run_in_the_next_attempt() {
     assert_eq!(String::from_utf8(reply).unwrap(), format!("-{}\r\n", redis::KILLED));
     assert!(cluster.mishap.is_none());
     assert_eq!(cluster.line("DBSIZE"), ":0\r\n");
+}
+
+#[test]
+fn a_long_script_is_killed_between_two_passes() {
+    let mut cluster = FakeCluster::spanning(2);
+    (cluster.mishap, cluster.steps) = (Some(Mishap::KillAtStep(1)), 0);
+    let reply = cluster.eval("for n = 1, 1e7 do end redis.call('set', 'a', redis.call('get', 'b') or 1)");
+    assert_eq!((reply, cluster.line("DBSIZE")), (format!("-{}\r\n", redis::KILLED), ":0\r\n".to_owned()));
 }
 
 #[test]
