@@ -285,6 +285,22 @@ fn one_large_key_stays_where_it_is_until_other_keys_can_even_out_the_nodes() {
 }
 
 #[test]
+fn small_keys_leave_from_behind_a_large_one_in_the_last_slot() {
+    let mut cluster = start(eager(3, 3, None, &["--pipeline-order", "false"]));
+    let client = &mut connect(cluster.address(1));
+    let last = (0..).map(|n| format!("list{n}")).find(|key| ringraft::kv::key_slot(key.as_bytes()) == 16_383);
+    let last = last.expect("each slot has keys");
+    lines(client, &repeated(16_000, |n| format!("RPUSH {last} {n:0>1000};")));
+    lines(client, &repeated(6000, |n| format!("SET key{n} {n:0>1000};")));
+    (4..=6).for_each(|id| join(&mut cluster, id));
+    await_rest(&cluster, 1, |status| {
+        let bytes = held(status, "bytes");
+        bytes.len() == 6 && bytes.iter().all(|own| (1_000_000..20_000_000).contains(own))
+    });
+    assert_eq!(lines(&mut connect(cluster.address(6)), "DBSIZE"), Value::Integer(6001));
+}
+
+#[test]
 fn a_node_without_a_replica_is_a_whole_redis() {
     let cluster = start(eager(4, 0, Some(1), &[]));
     let holders = voters(&await_rest(&cluster, 1, |status| voters(status)[0].len() == 3)).remove(0);

@@ -140,7 +140,7 @@ pub trait App: Storage + 'static {
         None
     }
 
-    /// Hands out samples of the decided commands since the last call. Those have keys that used more than they had declared.
+    /// Hands out the decided commands since the last call that have used keys which they had not declared.
     fn take_traffic(&self) -> Traffic {
         Traffic::default()
     }

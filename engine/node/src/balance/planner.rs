@@ -11,8 +11,8 @@ use raft::{GroupId, NodeId, Time};
 
 use super::balancer::{Basis, MISSED_MAX};
 use super::findings::cuts_much;
-use super::placing::{Decision, GroupState, NodeState, Presence, decide, meet_needs};
-use super::profile::{Profile, are_alike};
+use super::placing::{BYTES_MIN, Decision, GroupState, NodeState, Presence, decide, meet_needs};
+use super::profile::{Boundary, Profile};
 use super::report::{Report, capacity, interval};
 use crate::members::{Holders, MemberState, Node, PlacingChange};
 
@@ -49,6 +49,8 @@ pub(crate) struct Planner {
     left: BTreeMap<GroupId, (NodeId, Time)>,
     /// The last profile of each group, and when it came.
     profiles: BTreeMap<GroupId, (Time, Profile)>,
+    /// The group whose split waits for a profile, and since when.
+    awaited: Option<(GroupId, Time)>,
     pub(crate) kept_whole: Vec<KeptWhole>,
 }
 
@@ -87,7 +89,7 @@ impl fmt::Display for KeptWhole {
             Cause::HeavySlot(_) => {
                 return write!(
                     out,
-                    "group {group} stays whole though other nodes hold less: no boundary would help, \
+                    "group {group} stays whole though other nodes hold less: no boundary would even them out, \
                      as one large key or the keys of one hash tag have too many of its bytes"
                 );
             }
@@ -228,12 +230,35 @@ impl Planner {
         known().map(state).collect()
     }
 
+    /// The profile of a group, at the size that this node knows. `None`: the next one is awaited, for `patience` at most.
+    fn profile(
+        &mut self,
+        now: Time,
+        (group, slots, bytes): (GroupId, &Range<u16>, u64),
+        patience: Duration,
+    ) -> Option<Profile> {
+        // A leader of release 0.3.0 reports none.
+        let Some((_, reported)) = self.profiles.get(&group) else {
+            return Some(Profile::even(slots.clone(), bytes));
+        };
+        // Replicas can differ in their sizes for good, since files stand in for keys that were not weighed.
+        let since =
+            self.awaited.take().filter(|(awaited, _)| *awaited == group).map_or(now, |(_, since)| since);
+        if !reported.is_of(slots) || !are_alike(reported.bytes, bytes) && now < since + patience {
+            self.awaited = Some((group, since));
+            return None;
+        }
+        let mut profile = reported.clone();
+        profile.bytes = bytes;
+        Some(profile)
+    }
+
     /// The command of a decision. `None`: a split has a [`Cause`] against it, or waits for the group's next profile.
     fn change(
         &mut self,
         now: Time,
         (group, decision): (GroupId, Decision),
-        Basis { members, table, sizes, .. }: &Basis<'_>,
+        Basis { members, table, sizes, hold_time, .. }: &Basis<'_>,
         (leave, nodes, groups): (&Leave<'_>, &[NodeState], &[GroupState]),
     ) -> Option<PlacingChange> {
         Some(match decision {
@@ -250,10 +275,7 @@ impl Planner {
             Decision::Lead(node) => PlacingChange::Lead { group, node },
             Decision::Split { bytes, mut voters } => {
                 let (slots, size) = (table.ranges.slots(group), sizes(group));
-                // A leader of release 0.3.0 reports no profile.
-                let even = Profile::even(slots.clone(), size);
-                let profile = self.profiles.get(&group).map_or(&even, |(_, profile)| profile);
-                profile.describes(&slots, size).then_some(())?;
+                let profile = self.profile(now, (group, &slots, size), interval(*hold_time) * MISSED_MAX)?;
                 let is_cramped = |node: &NodeState| {
                     table.placing.holds(group, node.node) && held_bytes(groups, node.node) > node.capacity
                 };
@@ -263,11 +285,17 @@ impl Planner {
                     }
                     cuts_much(&(leave.loads)(), slots.clone(), at).then_some(Cause::CutWork)
                 };
-                let found = boundary(profile, bytes).ok_or(Cause::HeavySlot(size)).and_then(|at| {
-                    cause_at(at).filter(|_| !nodes.iter().any(is_cramped)).map_or(Ok(at), Err)
+                let boundary = profile.boundary(bytes, BYTES_MIN.cast_unsigned());
+                let found = boundary.ok_or(Cause::HeavySlot(size)).and_then(|boundary| {
+                    let (Boundary::Spreads(at) | Boundary::Frees(at)) = boundary;
+                    cause_at(at).filter(|_| !nodes.iter().any(is_cramped)).map_or(Ok(boundary), Err)
                 });
                 let at = match found {
-                    Ok(at) => at,
+                    Ok(Boundary::Spreads(at)) => at,
+                    Ok(Boundary::Frees(at)) => {
+                        voters.clone_from(&table.placing.of(group)?.voters);
+                        at
+                    }
                     Err(cause) => {
                         let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, cause };
                         tracing::info!("{kept}");
@@ -283,11 +311,9 @@ impl Planner {
     }
 }
 
-/// The boundary that gives a new group most nearly `wanted` bytes. Much more would make its nodes the heavy ones, and much less is
-/// not worth a group.
-fn boundary(profile: &Profile, wanted: u64) -> Option<u16> {
-    let helps = |(_, bytes): &(u16, u64)| (wanted / 4..=wanted + wanted / 4).contains(bytes);
-    profile.boundaries().filter(helps).min_by_key(|(_, bytes)| bytes.abs_diff(wanted)).map(|(at, _)| at)
+/// Whether a group has changed its size so little that what was found of its slots still holds.
+fn are_alike(then_bytes: u64, bytes: u64) -> bool {
+    then_bytes.abs_diff(bytes) <= bytes / 4
 }
 
 /// The bytes of a node's replicas.

@@ -11,16 +11,20 @@ const PARTS: u64 = 16;
 /// The share of all bytes.
 const WHOLE: u16 = u16::MAX;
 
-/// Whether a group has changed its size so little that what was found of its slots still holds.
-pub(super) fn are_alike(then_bytes: u64, bytes: u64) -> bool {
-    then_bytes.abs_diff(bytes) <= bytes / 4
-}
-
 /// A boundary, and the share of the bytes that lie before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     at: u16,
     below: u16,
+}
+
+/// Where a group splits. A new group always takes the upper slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Boundary {
+    /// Those go to other nodes.
+    Spreads(u16),
+    /// Those are too heavy for that. They stay on their nodes, so that the slots before them can leave next.
+    Frees(u16),
 }
 
 /// The bytes of a group's slots, in short. They count as even between two marks.
@@ -58,14 +62,34 @@ impl Profile {
         Profile { bytes, ..Profile::of(slots, &[]) }
     }
 
-    /// Whether it still describes a group with these slots and this size.
-    pub(super) fn describes(&self, slots: &Range<u16>, bytes: u64) -> bool {
+    /// Whether it is that of these slots.
+    pub(super) fn is_of(&self, slots: &Range<u16>) -> bool {
         let ends = [self.marks.first(), self.marks.last()].map(|mark| mark.map(|mark| mark.at));
-        ends == [Some(slots.start), Some(slots.end)] && are_alike(self.bytes, bytes)
+        ends == [Some(slots.start), Some(slots.end)]
+    }
+
+    /// The boundary that gives a new group most nearly `wanted` bytes. Much more would make its nodes the heavy ones, and much less
+    /// is not worth a group. `None`: no slots in a row have such a size.
+    pub(super) fn boundary(&self, wanted: u64, least: u64) -> Option<Boundary> {
+        let helps = least.min(wanted).max(wanted / 4)..=wanted + wanted / 4;
+        let all = Vec::from_iter(self.boundaries());
+        let helpful = all.iter().filter(|(_, bytes)| helps.contains(bytes));
+        if let Some((at, _)) = helpful.min_by_key(|(_, bytes)| bytes.abs_diff(wanted)) {
+            return Some(Boundary::Spreads(*at));
+        }
+        let mut heavy = None;
+        for (at, bytes) in all.into_iter().rev().chain([(self.marks[0].at, self.bytes)]) {
+            match bytes.saturating_sub(heavy.map_or(0, |(_, bytes)| bytes)) {
+                between if between > *helps.end() => heavy = Some((at, bytes)),
+                between if helps.contains(&between) => return heavy.map(|(at, _)| Boundary::Frees(at)),
+                _ => {}
+            }
+        }
+        None
     }
 
     /// Each boundary among the slots, with the bytes that lie behind it.
-    pub(super) fn boundaries(&self) -> impl Iterator<Item = (u16, u64)> {
+    fn boundaries(&self) -> impl Iterator<Item = (u16, u64)> {
         let all = self.marks.iter().zip(&self.marks[1..]).flat_map(move |(from, to)| {
             let (width, rise) = (u128::from(to.at - from.at), u128::from(to.below - from.below));
             (from.at..to.at).map(move |at| {
@@ -111,7 +135,7 @@ mod tests {
             let heavy = random.usize(1..by_slot.len());
             by_slot[heavy] = 1 << 30;
             let profile = Profile::of(slots.clone(), &by_slot);
-            assert!(profile.is_sound() && profile.describes(&slots, profile.bytes));
+            assert!(profile.is_sound() && profile.is_of(&slots));
             assert!(profile.boundaries().map(|(at, _)| at).eq(slots.start + 1..slots.end));
             for (place, (_, bytes)) in (1..).zip(profile.boundaries()) {
                 let is_exact = place == heavy || place == heavy + 1;
@@ -119,6 +143,16 @@ mod tests {
                 assert!(bytes.abs_diff(by_slot[place..].iter().sum()) <= error_max);
             }
         }
+    }
+
+    #[test]
+    fn a_heavy_slot_at_the_end_is_split_off_if_slots_before_it_can_then_leave() {
+        let boundary =
+            |by_slot: [u64; 5]| Profile::of(0..5, &by_slot.map(|mib| mib << 20)).boundary(11 << 20, 1 << 20);
+        assert_eq!(boundary([30, 4, 4, 4, 0]), Some(Boundary::Spreads(1)));
+        assert_eq!(boundary([4, 4, 4, 30, 0]), Some(Boundary::Frees(3)));
+        assert_eq!(boundary([12, 0, 30, 1, 30]), Some(Boundary::Frees(2)));
+        assert_eq!([[1, 0, 30, 0, 1], [0, 30, 0, 30, 0]].map(boundary), [None; 2]);
     }
 
     #[test]

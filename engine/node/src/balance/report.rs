@@ -74,12 +74,12 @@ impl Traffic {
         u32::try_from(u128::from(self.requests) * 1_000_000 / elapsed.as_micros().max(1)).unwrap_or(u32::MAX)
     }
 
-    /// At most `count` samples with keys, each with the requests a second that it stands for.
+    /// At most `count` samples, each with the requests a second that it stands for.
     fn weighed(&self, count: usize, elapsed: Duration) -> impl Iterator<Item = Sample> {
         let rate = self.rate(elapsed);
         let kept = self.samples.iter().step_by(self.samples.len().div_ceil(count.max(1)).max(1));
         let sampled: u64 = kept.clone().map(|sample| u64::from(sample.requests)).sum();
-        kept.filter(|sample| sample.has_keys()).map(move |sample| {
+        kept.map(move |sample| {
             let share = (u64::from(sample.requests) * u64::from(rate)).div_ceil(sampled.max(1));
             Sample { requests: u32::try_from(share).unwrap_or(rate), ..*sample }
         })
@@ -92,10 +92,12 @@ pub(crate) struct ShardLoad {
     pub(crate) core: CoreLoad,
     /// The requests of its clients.
     pub(crate) clients: Traffic,
-    /// The commands that its leaders have decided.
+    /// The scripts that have used undeclared keys at its leaders.
     pub(crate) decided: Traffic,
     /// Those of the groups that it leads.
     pub(crate) profiles: BTreeMap<GroupId, Profile>,
+    /// Those have been taken since the last report.
+    pub(crate) has_new_profiles: bool,
 }
 
 /// The load of one node.
@@ -119,7 +121,7 @@ impl Report {
     pub(crate) fn new(wants_balance: bool, shards: Vec<ShardLoad>, elapsed: Duration) -> Report {
         let (mut report, each_max) =
             (Report { wants_balance, ..Report::default() }, SAMPLES_MAX / shards.len().max(1));
-        for ShardLoad { core, clients, decided, profiles } in shards {
+        for ShardLoad { core, clients, decided, profiles, .. } in shards {
             report.samples.extend(clients.weighed(each_max, elapsed));
             report.samples.extend(decided.weighed(each_max / 4, elapsed));
             report.profiles.extend(profiles);

@@ -415,7 +415,8 @@ impl Kv {
 
     /// What its scripts may reach.
     pub(super) fn reach(&self) -> Option<&dyn Reach> {
-        self.has_neighbours().then_some(self)
+        let samples = &self.group.script_samples;
+        if self.has_neighbours() { Some(self) } else { samples.is_looking().then_some(samples) }
     }
 
     /// When the next stage or turn of a waiter lapses.

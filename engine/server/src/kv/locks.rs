@@ -121,6 +121,7 @@ impl Reach for Kv {
         if !is_scripted {
             return true;
         }
+        self.group.script_samples.note(call);
         let participant = &mut *self.group.participant.borrow_mut();
         let mut claim = Claim { is_whole: call.reaches_all(), ..Claim::default() };
         let (slots, mut is_foreign) = (self.slots(), claim.is_whole);

@@ -26,6 +26,7 @@ mod tests;
 use raft::{GroupId, NodeId};
 
 use crate::members::ReplicaMove;
+pub(super) use plan::BYTES_MIN;
 
 /// Whether a node answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::shares::{shares, zone_replicas_max};
 use super::{Decision, GroupState, NodeState, Presence, ReplicaMove};
 
 /// A smaller group counts as this large, so that empty groups are spread too.
-pub(super) const BYTES_MIN: i64 = 1 << 20;
+pub(in crate::balance) const BYTES_MIN: i64 = 1 << 20;
 /// A larger group counts as this large, which keeps all sums in range.
 const BYTES_MAX: i64 = 1 << 42;
 
