@@ -14,7 +14,7 @@ use super::fixture::{FakeCluster, carry_out};
 use crate::transactions::{Carrier, Company, Context, Item, Output};
 use node::app::{App, Arrival, Locks, Passage};
 use node::request::{Kind, Outcome, Purpose, Sponsor, Ticket};
-use node::transactions::{Coordinator, Outgoing, Transactions};
+use node::transactions::{Coordinator, Guarded, Outgoing, Transactions};
 
 /// What goes wrong in the next transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(crate) enum Mishap {
     LostLock(u32),
     /// SCRIPT KILL comes while the step with this number is under way.
     KillAtStep(usize),
+    /// Before each Commit a new leader removes the expired keys that no lock spares.
+    RemovalBeforeCommit,
 }
 
 impl Mishap {
@@ -140,6 +142,15 @@ impl FakeCluster {
         let at = group.0 as usize - 1;
         let now = self.view.now + Duration::from_millis(self.groups[at].ahead_ms());
         let unix_ms = now.as_millis().try_into().unwrap();
+        if self.mishap == Some(Mishap::RemovalBeforeCommit)
+            && matches!(Step::decode(&step).unwrap().action, StepAction::Commit { .. })
+        {
+            let kv = &mut self.groups[at];
+            kv.open(Term(2));
+            if let Some(removal) = kv.choose_removal(unix_ms) {
+                kv.replay(raft::Index(1), &kv.sparing_locked(removal)).unwrap();
+            }
+        }
         match self.groups[at]
             .admit(&step, Arrival { unix_ms, waited_ms: 0, ahead_ms: self.groups[at].ahead_ms() })
         {

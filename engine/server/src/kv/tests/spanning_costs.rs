@@ -187,13 +187,14 @@ fn a_small_change_of_a_long_value_is_a_short_entry() {
 
 #[test]
 fn a_long_value_that_is_written_again_around_its_deadline_is_not_lost() {
-    let refill = "return redis.call('set', 'a', ('x'):rep(500), 'nx') and 1 or 0";
+    let refill = "redis.call('get', 'b') return redis.call('set', 'a', ('x'):rep(500), 'nx') and 1 or 0";
     let renew = "redis.call('set', 'b', 1) return redis.call('persist', 'a')";
     for (script, keys) in [(refill, "1"), (refill, "0"), (renew, "1"), (renew, "0")] {
         let replies = BTreeSet::from_iter((1..60).map(|left_ms| {
             let mut cluster = groups(2);
             cluster.eval(&format!("redis.call('set', 'a', ('x'):rep(500), 'px', {left_ms})"));
-            cluster.round_trip = Duration::from_millis(10);
+            (cluster.round_trip, cluster.mishap) =
+                (Duration::from_millis(10), Some(Mishap::RemovalBeforeCommit));
             let reply = cluster.run(&[b"EVAL", script.as_bytes(), keys.as_bytes(), b"a"]);
             assert_eq!(cluster.line("TTL a") == ":-1\r\n", reply == b":1\r\n", "{script}: {left_ms}");
             reply
