@@ -13,7 +13,7 @@
 //! | bundles are among them | [`App::fork`], [`App::take_back`] |
 //! | after those | [`App::status`], [`App::take_events`] |
 //! | guests are to hear of them | [`App::relay_events`], [`App::relay_state`] |
-//! | the balancer is to hear of a leader | [`App::profile`], [`App::take_traffic`] |
+//! | the balancer is to hear of a leader | [`App::slot_sizes`], [`App::take_traffic`] |
 //! | between turns | [`App::maintain`] |
 //! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
 //!
@@ -25,6 +25,7 @@ mod read_snapshots;
 pub mod rounds;
 mod setup;
 mod storage;
+pub mod traffic;
 mod versions;
 
 use std::any::Any;
@@ -34,10 +35,10 @@ use std::sync::Arc;
 use raft::{EntryId, GroupId, NodeId, Term, Time};
 use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
 
-use crate::balance::{Profile, Traffic};
 use crate::base::level::Level;
 use crate::base::serial::Serial;
 use rounds::{RoundBundle, Shares};
+use traffic::Traffic;
 
 pub use locks::{Arrival, LedStep, LockCounts, Locks, Obstacle, Passage};
 pub(crate) use read_snapshots::{Bounds, OnShard};
@@ -135,8 +136,8 @@ pub trait App: Storage + 'static {
         Status::NONE
     }
 
-    /// How its bytes are spread over its slots, if its group can split.
-    fn profile(&self) -> Option<Profile> {
+    /// Its slots and the bytes of each, if its group can split.
+    fn slot_sizes(&self) -> Option<(Range<u16>, Vec<u64>)> {
         None
     }
 

@@ -9,7 +9,8 @@ use raft::{GroupId, NodeId};
 use runtime::CoreLoad;
 
 use super::Sizes;
-use super::report::{Report, Sample, capacity};
+use super::report::{Report, capacity};
+use crate::app::traffic::Sample;
 use crate::base::placement::Placement;
 use crate::members::Placing;
 

@@ -24,9 +24,8 @@ pub(crate) use balancer::{Balancer, Basis, Sizes};
 #[cfg(feature = "simulation")]
 pub use findings::MERGED_APART_BYTES_MAX;
 pub(crate) use planner::Outlook;
-pub use profile::Profile;
+pub(crate) use profile::Profile;
 pub(crate) use report::{Report, ShardLoad, interval};
-pub use report::{Sample, Traffic};
 
 /// What a node wants while the cluster has not been told `balance on` or `off`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

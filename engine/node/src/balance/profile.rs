@@ -29,7 +29,7 @@ pub(super) enum Boundary {
 
 /// The bytes of a group's slots, in short. They count as even between two marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Profile {
+pub(crate) struct Profile {
     /// They rise from the group's first slot to the end of its slots.
     marks: Vec<Mark>,
     /// The size of the group when the profile was taken.
@@ -38,7 +38,7 @@ pub struct Profile {
 
 impl Profile {
     /// The profile of some slots, which have the sizes `by_slot`.
-    pub fn of(slots: Range<u16>, by_slot: &[u64]) -> Profile {
+    pub(crate) fn of(slots: Range<u16>, by_slot: &[u64]) -> Profile {
         let bytes = by_slot.iter().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
         let share =
             |part: u64| u16::try_from(u128::from(part) * u128::from(WHOLE) / u128::from(bytes.max(1)));

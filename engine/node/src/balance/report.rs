@@ -8,10 +8,8 @@ use raft::GroupId;
 use runtime::CoreLoad;
 
 use super::profile::Profile;
+use crate::app::traffic::{SAMPLES_MAX, Sample, Traffic};
 use crate::members::encoding::{Fields, Malformed, put_u16, put_u32, put_u64};
-
-/// The most samples of clients' requests in a report, and of a shard between two reports.
-const SAMPLES_MAX: usize = 512;
 
 /// The time between two reports, if a finding must hold for `hold_time`.
 pub(crate) fn interval(hold_time: Duration) -> Duration {
@@ -23,52 +21,7 @@ pub(super) fn capacity(held_bytes: u64, free_bytes: u64) -> u64 {
     held_bytes.saturating_add(free_bytes) / 4 * 3
 }
 
-/// Requests that belong together: one command, or a pipeline that keeps its order. A boundary among their slots would *cut* them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
-    /// The lowest slot of their keys.
-    pub first: u16,
-    /// The highest one.
-    pub last: u16,
-    /// Their number. In a report it is that of the requests a second which they stand for.
-    pub requests: u32,
-}
-
-impl Sample {
-    /// The sample of some requests, before their keys are added.
-    pub fn without_keys(requests: usize) -> Sample {
-        let requests = u32::try_from(requests).unwrap_or(u32::MAX);
-        Sample { first: u16::MAX, last: 0, requests }
-    }
-
-    /// Adds the slot of a key.
-    pub fn widen(&mut self, slot: u16) {
-        (self.first, self.last) = (self.first.min(slot), self.last.max(slot));
-    }
-
-    /// Whether a key was added.
-    pub fn has_keys(&self) -> bool {
-        self.first <= self.last
-    }
-}
-
-/// Requests since the last report.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
-    /// Their number.
-    pub requests: u64,
-    /// Some of them.
-    pub samples: Vec<Sample>,
-}
-
 impl Traffic {
-    /// Adds later requests.
-    pub fn add(&mut self, later: Traffic) {
-        self.requests += later.requests;
-        self.samples.extend(later.samples);
-        self.samples.truncate(SAMPLES_MAX);
-    }
-
     /// The requests in a second, if they have taken `elapsed`.
     fn rate(&self, elapsed: Duration) -> u32 {
         u32::try_from(u128::from(self.requests) * 1_000_000 / elapsed.as_micros().max(1)).unwrap_or(u32::MAX)

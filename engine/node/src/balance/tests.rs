@@ -8,6 +8,7 @@ use runtime::CoreLoad;
 
 use super::findings::{Facts, Finding, Hindrance, findings};
 use super::*;
+use crate::app::traffic::{Sample, Traffic};
 use crate::base::placement::Placement;
 use crate::members::{Command, MemberState, Members, Node, PlacingChange, Table, TableChange};
 

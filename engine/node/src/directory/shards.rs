@@ -12,7 +12,8 @@ use super::dataset::{self, DatasetFacts};
 use super::serial::SerialCounts;
 use super::transfers::TransferFacts;
 use crate::app::KeyCount;
-use crate::balance::{ShardLoad, Traffic};
+use crate::app::traffic::Traffic;
+use crate::balance::ShardLoad;
 use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 

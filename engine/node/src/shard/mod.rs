@@ -659,6 +659,7 @@ impl<D: Disk> Shard<D> {
             self.applier().review_snapshots();
         }
         self.store.publish_sizes(&self.turn, &self.groups);
+        cluster::balancing::survey_leaders(&self.turn, &self.groups);
         self.with_front(|front, host| front.review(host));
         self.applier().evict_if_due();
         self.remind_holders();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use net::steps::{Spared, Step, StepAction};
 use node::app::bundle::Bundle;
 use node::app::rounds::{RoundBundle, Shares};
-use node::balance::{Profile, Traffic};
+use node::app::traffic::Traffic;
 use node::base::serial::Serial;
 use raft::EntryId;
 use redis::codec::staged_id;
@@ -312,8 +312,8 @@ impl App for Kv {
         }
     }
 
-    fn profile(&self) -> Option<Profile> {
-        Some(Profile::of(self.counts.slots(), &self.counts.bytes_by_slot()))
+    fn slot_sizes(&self) -> Option<(std::ops::Range<u16>, Vec<u64>)> {
+        Some((self.counts.slots(), self.counts.bytes_by_slot()))
     }
 
     fn take_traffic(&self) -> Traffic {

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use node::balance::{Sample, Traffic};
+use node::app::traffic::{Sample, Traffic};
 use redis::cross_group::Reach;
 use redis::{Call, Command, key_slot};
 

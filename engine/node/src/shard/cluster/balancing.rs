@@ -87,6 +87,9 @@ impl Balancing {
 
 /// Adds what only the leaders of a shard know to its next report. A busy leader keeps its last profile.
 pub(crate) fn survey_leaders(turn: &Turn, groups: &Groups) {
+    if !turn.directory.is_measured.load(Ordering::Relaxed) {
+        return;
+    }
     let mut load = turn.directory.shard(turn.shard).load();
     let needs_profiles =
         !std::mem::replace(&mut load.has_new_profiles, true) && groups.table().placing.is_placed();

@@ -219,7 +219,6 @@ impl<D: Disk> Store<D> {
                 let bytes = router.guest().map(|guest| guest.bulletin.bytes).or_else(own);
                 turn.directory.groups.publish_bytes(group, bytes.unwrap_or(0));
             }
-            crate::shard::cluster::balancing::survey_leaders(turn, groups);
         }
     }
 

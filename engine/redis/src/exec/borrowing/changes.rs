@@ -31,7 +31,7 @@ const PATCHES: Feature = Feature { what: "a change of a part of a borrowed value
 pub enum Change<'a> {
     /// A key gets a value, whose deadline is by the wall clock, and that gets some parts.
     Put { db: u8, key: &'a [u8], value: Value<'a>, source: u32, parts: &'a [u8] },
-    /// The same for a value that keeps its id. In the place of its bytes it has a [patch](patches) of those that the key has.
+    /// The same for a value that keeps its id. In the place of its bytes it has a patch of those that the key has.
     Patch { db: u8, key: &'a [u8], value: Value<'a>, parts: &'a [u8] },
     /// A key is removed.
     Remove { db: u8, key: &'a [u8] },

@@ -34,7 +34,7 @@ pub enum Need<'a> {
     Key { db: u8, is_outline: bool, key: &'a [u8] },
     /// About `bytes` of a value's parts from a number on, as a [`Window`]. With 0 bytes it is that part alone.
     Parts { id: u64, from: u64, bytes: usize },
-    /// The same of the outlines of a database's keys, from a cursor on. An encoded [`Sieve`] needs feature level 4.
+    /// The same of the outlines of a database's keys, from a cursor on. An encoded sieve needs feature level 4.
     Walk { db: u8, from: u64, bytes: usize, sieve: &'a [u8] },
     /// How a key is used. Needs feature level 4.
     Usage { db: u8, key: &'a [u8] },

@@ -3,7 +3,7 @@
 use redis::{Command, SLOT_COUNT, key_slot};
 
 use crate::clients::bodies::{RequestBody, Requests};
-use node::balance::{Sample, Traffic};
+use node::app::traffic::{Sample, Traffic};
 use node::request::RequestHead;
 
 /// The samples between two reviews, and of one turn.

@@ -14,8 +14,9 @@ use snapshot::{
 use snapshot::{Item, Store};
 
 use crate::app::bundle::Bundle;
+use crate::app::traffic::Traffic;
 use crate::app::{App, Apps, Intake, Locks, Pass, Ran, SharedSetup, Status, Verdict};
-use crate::balance::{Profile, Traffic};
+use crate::balance::Profile;
 use crate::base::health::Doing;
 use crate::members::Members;
 
@@ -175,9 +176,10 @@ impl Machine {
         self.inspect(|machine| machine.status(None)).unwrap_or(Status::NONE)
     }
 
-    /// See [`App::profile`].
+    /// The profile of its [slots](App::slot_sizes).
     pub(crate) fn profile(&self) -> Option<Profile> {
-        self.inspect(|machine| machine.profile()).flatten()
+        let (slots, by_slot) = self.inspect(|machine| machine.slot_sizes())??;
+        Some(Profile::of(slots, &by_slot))
     }
 
     /// See [`App::take_traffic`].
