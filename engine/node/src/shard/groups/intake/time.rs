@@ -69,8 +69,12 @@ impl<D: Disk> Intake<'_, D> {
     }
 
     fn propose_time(&mut self, number: usize) {
+        // A load or a task can end after its replica has retired.
+        if self.groups[number].holding().is_retired() {
+            return;
+        }
         // Under load a round always leaves held requests, and no bundle brings a time entry.
-        if self.groups[number].commands_in(1) > 1 && !self.groups[number].holding().is_retired() {
+        if self.groups[number].commands_in(1) > 1 {
             self.retry_held(self.groups[number].group());
         }
         let is_known = self.keep_time(number);
