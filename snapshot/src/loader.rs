@@ -149,6 +149,11 @@ impl<D: Disk> Loader<D> {
         Some(Saved::new(files, self.cache.lookups().clone()))
     }
 
+    /// The encoding of a file, if that is open.
+    pub fn encoding_of(&self, file: &FileReference) -> Option<crate::Encoding> {
+        self.cache.find(file).map(|open| open.file.summary().encoding)
+    }
+
     /// Each step is a job of its own: of many files, the reads of all are under way before the first is waited for.
     async fn open_file(
         &self,

@@ -113,6 +113,8 @@ pub struct Builder<D: Disk> {
     /// What is being written, the oldest first.
     writes: VecDeque<(Buffer, Begun<'static, ()>)>,
     block: BlockBuilder,
+    /// It has taken the checksum of each block.
+    blocks_hasher: crc32fast::Hasher,
     encoding: Encoding,
     key_blocks: Option<KeyBlocks>,
     has_tombstones: bool,
@@ -164,6 +166,7 @@ impl<D: Disk> Builder<D> {
             output,
             writes: VecDeque::new(),
             block: BlockBuilder::default(),
+            blocks_hasher: crc32fast::Hasher::new(),
             encoding: spec.encoding,
             key_blocks: spec.encoding.compresses().then(KeyBlocks::default),
             has_tombstones: false,
@@ -339,6 +342,7 @@ impl<D: Disk> Builder<D> {
     }
 
     fn end_block(&mut self, offset: u64, shape: Shape) {
+        self.blocks_hasher.update(&self.output.last_word());
         self.index.end(offset, self.output.position(), shape);
         self.output.pad(block_align(self.encoding.version()));
     }
@@ -436,6 +440,9 @@ impl<D: Disk> Builder<D> {
             self.flush().await?;
         }
         self.output.pad(PAGE_BYTES);
+        if self.encoding.names_content() {
+            footer.blocks_checksum = std::mem::take(&mut self.blocks_hasher).finalize();
+        }
 
         let index = std::mem::take(&mut self.index);
         footer.blocks = index.blocks();

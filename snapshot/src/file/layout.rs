@@ -46,7 +46,7 @@ pub struct Summary {
     pub has_tombstones: bool,
     /// Size of the file.
     pub file_bytes: u64,
-    /// The footer's checksum, which covers every byte of the file by way of the checksum table.
+    /// The footer's checksum, which may [name the content](Encoding::names_content).
     pub checksum: u32,
 }
 
@@ -111,7 +111,9 @@ fn footer_checks(footer: &Footer, file_bytes: u64) -> Result<(), Damage> {
     check_version(footer.version)?;
     let key_blocks_max = if footer.version == 1 { 0 } else { footer.blocks.saturating_sub(1) };
     ensure(
-        footer.zero == [0; 2] && u64::from(footer.key_blocks) <= key_blocks_max,
+        footer.zero == 0
+            && (footer.version > 1 || footer.blocks_checksum == 0)
+            && u64::from(footer.key_blocks) <= key_blocks_max,
         112,
         "reserved bytes of the footer are not zero",
     )?;

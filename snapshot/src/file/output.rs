@@ -55,6 +55,15 @@ impl Output {
         }
     }
 
+    /// The last four bytes that were added. No buffer has been taken since.
+    pub fn last_word(&self) -> [u8; 4] {
+        let before = self.full.back().map_or(&[][..], |buffer| &buffer[..]);
+        let mut bytes = before.iter().chain(&self.filling[..self.filled]).copied();
+        let mut word = [0; 4];
+        word.iter_mut().rev().for_each(|byte| *byte = bytes.next_back().expect("a block has been added"));
+        word
+    }
+
     /// Adds zeros up to a multiple of `align`, which divides the size of a write.
     pub fn pad(&mut self, align: usize) {
         let end = self.filled.next_multiple_of(align);

@@ -49,6 +49,11 @@ impl Encoding {
         if self == Encoding::Padded { 1 } else { 2 }
     }
 
+    /// Whether a file's checksum tells it from a file with the same keys and other values.
+    pub fn names_content(self) -> bool {
+        self != Encoding::Padded
+    }
+
     /// Whether blocks may be compressed.
     pub fn compresses(self) -> bool {
         self > Encoding::Raw
@@ -158,7 +163,9 @@ pub(crate) struct Footer {
     pub table_checksum: u32,
     /// The last of the blocks have only keys and the fronts of their values.
     pub key_blocks: u32,
-    pub zero: [u32; 2],
+    /// That of the blocks' checksums. The table does not depend on a block's bytes, since a CRC over bytes and their own CRC is constant.
+    pub blocks_checksum: u32,
+    pub zero: u32,
     pub checksum: u32,
 }
 

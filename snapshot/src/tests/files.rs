@@ -228,3 +228,20 @@ proptest! {
         }
     }
 }
+
+/// A receiver keeps its own file in the place of an offered one that has the same checksum.
+#[test]
+fn files_that_differ_only_in_a_value_have_different_checksums() {
+    use crate::Encoding::{Lz4, Raw};
+    for (encoding, value_bytes) in [(Raw, 3), (Lz4, 1000), (Raw, 300_000)] {
+        let [one, same, other] = [1, 1, 2].map(|byte| {
+            let mut group = super::group::Group::new(0, 0);
+            group.write_as(encoding);
+            group.store.put(b"key", (&vec![byte; value_bytes], b""), |_| ());
+            group.flush();
+            group.manifest().runs[0][0]
+        });
+        assert_eq!((one, one.bytes), (same, other.bytes));
+        assert_ne!(one.checksum, other.checksum);
+    }
+}

@@ -11,6 +11,7 @@ use crate::file::aside::Aside;
 use crate::file::checksums::Rolling;
 use crate::file::stream::FileStream;
 use crate::folder::{Guard, Slot};
+use crate::format::file::Encoding;
 use crate::format::manifest::FileReference;
 use crate::format::name::SnapshotName;
 
@@ -52,6 +53,8 @@ pub struct Received {
     pub reference: FileReference,
     /// Its name at the sender, as in the sender's manifest.
     pub sent_as: SnapshotName,
+    /// How it stores its blocks.
+    pub encoding: Encoding,
     /// Keeps the file until it is published.
     pub guard: Guard,
 }
@@ -97,7 +100,7 @@ impl<D: Disk> Receiver<D> {
         self.begin.transfer
     }
 
-    /// Takes the `Begin` of a new connection. True: it is the same content, the transfer goes on from
+    /// Takes the `Begin` of the same sender's new connection. True: it is the same content, the transfer goes on from
     /// [`Receiver::resume_from`]. False: it is another file, drop this receiver and create one.
     pub fn resumes(&mut self, begin: &Begin) -> bool {
         let content = |begin: &Begin| (begin.name.group, begin.name.id, begin.file_bytes, begin.checksum);
@@ -194,9 +197,10 @@ impl<D: Disk> Receiver<D> {
         let announced = FileReference::new(begin.name, begin.file_bytes, begin.checksum);
         run.expect(&announced)?;
         run.verify_received(&checksums).await?;
+        let encoding = run.summary().encoding;
         drop(run);
         let reference = FileReference { name: aside.name(), ..announced };
         let guard = aside.complete().await?;
-        Ok(Received { reference, sent_as: begin.name, guard })
+        Ok(Received { reference, sent_as: begin.name, encoding, guard })
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::{GroupId, Time};
 use runtime::Disk;
-use snapshot::{FileReference, FileStream, Guard, Use};
+use snapshot::{Encoding, FileReference, FileStream, Guard, Use};
 
 use super::super::files::Files;
 use crate::shard::background::Spawner;
@@ -17,6 +17,7 @@ pub(super) const KEEP_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct File {
     /// It has the file's local name.
     pub(super) reference: FileReference,
+    pub(super) encoding: Encoding,
     pub(super) guard: Guard,
 }
 
@@ -45,7 +46,9 @@ impl Found {
                 if let Ok(mut file) = FileStream::open(&disk, &folder.path(guard.name())).await
                     && file.verify().await.is_ok()
                 {
-                    found.push(File { reference: file.summary().reference(guard.name()), guard });
+                    let (reference, encoding) =
+                        (file.summary().reference(guard.name()), file.summary().encoding);
+                    found.push(File { reference, encoding, guard });
                 }
             }
             found

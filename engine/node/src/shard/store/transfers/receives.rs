@@ -45,6 +45,8 @@ struct Receive<D: Disk> {
     id: EntryId,
     /// Distinguishes this attempt from earlier ones, whose jobs may still finish.
     attempt: u64,
+    /// The node whose files it takes.
+    from: Option<NodeId>,
     /// The number of its current connection.
     sender: Option<u64>,
     /// When it last had a connection.
@@ -215,6 +217,7 @@ impl<D: Disk> Receives<D> {
             replica,
             id,
             attempt: self.numbers.next(),
+            from: self.senders.node_of(sender),
             sender: None,
             connected: cx.turn.now,
             manifest: manifest.clone(),
@@ -284,8 +287,8 @@ impl<D: Disk> Receives<D> {
         self.senders.keep(sender);
     }
 
-    /// Takes an offer for a group that is receiving already. The same snapshot goes on; another may replace
-    /// it.
+    /// Takes an offer for a group that is receiving already. The same snapshot of the same node goes on; another may
+    /// replace it.
     fn resume_or_replace(
         &mut self,
         cx: &mut Context<'_, D>,
@@ -294,8 +297,10 @@ impl<D: Disk> Receives<D> {
         begin: Begin,
         manifest: Manifest,
     ) -> Result<(), String> {
-        let receive = &mut self.receives[at];
-        if receive.id != manifest.id || !contents(&receive.manifest).eq(contents(&manifest)) {
+        let (receive, from) = (&mut self.receives[at], self.senders.node_of(sender));
+        if (receive.from, receive.id) != (from, manifest.id)
+            || !contents(&receive.manifest).eq(contents(&manifest))
+        {
             // A snapshot whose sender is gone gives way to any other, even to an older one.
             let has_other_sender = receive.sender.is_some_and(|before| before != sender)
                 || runtime::mutant!("transfer.abandoned_keeps_place");
@@ -551,10 +556,10 @@ async fn finish<D: Disk>(receiver: Receiver<D>, folder: &Folder<D>) -> Result<Fi
     let guard =
         folder.hold(reference.name, Use::Installing).expect("it was just completed and is still kept");
     drop(received.guard);
-    Ok(File { reference, guard })
+    Ok(File { reference, encoding: received.encoding, guard })
 }
 
-/// Identifies a file by entry, size and checksum. Its name differs from sender to sender.
+/// Identifies a file by entry, size and checksum. Among those of several nodes that needs an encoding that [names the content](snapshot::Encoding::names_content).
 fn content(run: &FileReference) -> (EntryId, u64, u32) {
     (run.name.id, run.bytes, run.checksum)
 }
@@ -574,19 +579,14 @@ fn local_manifest(mut manifest: Manifest, files: &[File]) -> Result<Manifest, St
 fn known_files<D: Disk>(loader: &Loader<D>, manifest: &Manifest, arrived: Vec<File>) -> Vec<File> {
     let folder = &loader.folder;
     let mut wanted = BTreeSet::from_iter(contents(manifest).skip(1));
-    let hold = |reference: FileReference| {
-        Some(File { reference, guard: folder.hold(reference.name, Use::Installing).ok()? })
-    };
     // A file that is not open would be verified again, and its rot would fail each attempt.
-    let own = folder
-        .manifest(manifest.group)
-        .filter(|own| loader.opened(own).is_some())
-        .into_iter()
-        .flat_map(|own| own.runs.concat())
-        .filter_map(hold);
-    let known = Vec::from_iter(
-        arrived.into_iter().chain(own).filter(|file| wanted.remove(&content(&file.reference))),
-    );
+    let hold = |reference: FileReference| {
+        let encoding = loader.encoding_of(&reference)?;
+        Some(File { reference, encoding, guard: folder.hold(reference.name, Use::Installing).ok()? })
+    };
+    let own = folder.manifest(manifest.group).into_iter().flat_map(|own| own.runs.concat()).filter_map(hold);
+    let is_wanted = |file: &File| file.encoding.names_content() && wanted.remove(&content(&file.reference));
+    let known = Vec::from_iter(arrived.into_iter().chain(own).filter(is_wanted));
     runtime::mark!("install.keeps_files", !known.is_empty());
     known
 }
