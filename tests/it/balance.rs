@@ -15,7 +15,11 @@ use testkit::process::{Cluster, Options, data_dir};
 
 /// Nodes with two shards, whose groups are large from 1 MiB on.
 fn eager(nodes: u16, groups: Option<u32>) -> Cluster {
-    let args = ["--balance-after", "100ms", "--group-mib", "1"].map(String::from).into();
+    balancing_after("100ms", nodes, groups)
+}
+
+fn balancing_after(time: &str, nodes: u16, groups: Option<u32>) -> Cluster {
+    let args = ["--balance-after", time, "--group-mib", "1"].map(String::from).into();
     start(Options { nodes, groups, shards: 2, args, ..Options::default() })
 }
 
@@ -25,6 +29,10 @@ fn balance(cluster: &Cluster, words: &str) -> Output {
 
 fn status(cluster: &Cluster) -> Json {
     succeeded(&balance(cluster, "status --json"))
+}
+
+fn advises_tags(cluster: &Cluster) -> bool {
+    String::from_utf8_lossy(&balance(cluster, "status").stdout).contains("one hash tag")
 }
 
 /// Writes 3 MiB.
@@ -52,9 +60,8 @@ fn a_new_cluster_splits_by_itself_where_no_work_is_cut_and_goes_back_to_one_grou
     let cluster = eager(3, None);
     let client = &mut connect(cluster.address(1));
     fill(client);
-    let advises_tags =
-        || String::from_utf8_lossy(&balance(&cluster, "status").stdout).contains("one hash tag");
-    work_until(client, |n| format!("MGET key{n} key{} key{} key{}", n + 300, 2 * n, 7 * n), advises_tags);
+    let line = |n| format!("MGET key{n} key{} key{} key{}", n + 300, 2 * n, 7 * n);
+    work_until(client, line, || advises_tags(&cluster));
     assert_eq!(listed(&cluster).len(), 1);
     work_until(client, |n| format!("GET key{n}"), || listed(&cluster).len() == 2);
     assert_eq!(lines(client, "DBSIZE"), Value::Integer(3000));
@@ -64,15 +71,18 @@ fn a_new_cluster_splits_by_itself_where_no_work_is_cut_and_goes_back_to_one_grou
 
 #[test]
 fn keys_that_scripts_do_not_declare_keep_a_group_whole() {
-    let cluster = eager(3, None);
+    // A leader takes few samples of scripts in a second, and those of a shorter time are gone when `balance status` has started.
+    let cluster = balancing_after("5s", 3, None);
     let client = &mut connect(cluster.address(2));
     fill(client);
-    let advises_tags =
-        || String::from_utf8_lossy(&balance(&cluster, "status").stdout).contains("one hash tag");
+    assert!(
+        poll::until(Instant::now() + PATIENCE, || !advises_tags(&cluster)),
+        "the pipeline of the filling counts"
+    );
     work_until(
         client,
         |n| format!("EVAL redis.call('mget',unpack(ARGV)) 0 key{n} key{} key{}", n + 300, 7 * n),
-        advises_tags,
+        || advises_tags(&cluster),
     );
     assert_eq!(listed(&cluster).len(), 1);
 }
