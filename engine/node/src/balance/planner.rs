@@ -72,6 +72,14 @@ enum Cause {
     HeavySlot(u64),
 }
 
+/// Why a group is to split.
+#[derive(Clone, Copy)]
+enum Urge {
+    Evenness,
+    /// One of its disks is too full, which outweighs what the split costs its clients.
+    Room,
+}
+
 impl KeptWhole {
     fn still_holds(&self, now: Time, Basis { table, sizes, .. }: &Basis<'_>) -> bool {
         let cause_lasts = match self.cause {
@@ -258,7 +266,7 @@ impl Planner {
         &mut self,
         now: Time,
         (group, decision): (GroupId, Decision),
-        Basis { members, table, sizes, hold_time, .. }: &Basis<'_>,
+        basis: &Basis<'_>,
         (leave, nodes, groups): (&Leave<'_>, &[NodeState], &[GroupState]),
     ) -> Option<PlacingChange> {
         Some(match decision {
@@ -273,41 +281,52 @@ impl Planner {
                 PlacingChange::Withdraw { group }
             }
             Decision::Lead(node) => PlacingChange::Lead { group, node },
-            Decision::Split { bytes, mut voters } => {
-                let (slots, size) = (table.ranges.slots(group), sizes(group));
-                let profile = self.profile(now, (group, &slots, size), interval(*hold_time) * MISSED_MAX)?;
+            Decision::Split { bytes, voters } => {
                 let is_cramped = |node: &NodeState| {
-                    table.placing.holds(group, node.node) && held_bytes(groups, node.node) > node.capacity
+                    basis.table.placing.holds(group, node.node)
+                        && held_bytes(groups, node.node) > node.capacity
                 };
-                let cause_at = |at| {
-                    if members.undone().iter().any(|undone| undone.start < at && at < undone.end) {
-                        return Some(Cause::Undone);
-                    }
-                    cuts_much(&(leave.loads)(), slots.clone(), at).then_some(Cause::CutWork)
-                };
-                let boundary = profile.boundary(bytes, BYTES_MIN.cast_unsigned());
-                let found = boundary.ok_or(Cause::HeavySlot(size)).and_then(|boundary| {
-                    let (Boundary::Spreads(at) | Boundary::Frees(at)) = boundary;
-                    cause_at(at).filter(|_| !nodes.iter().any(is_cramped)).map_or(Ok(boundary), Err)
-                });
-                let at = match found {
-                    Ok(Boundary::Spreads(at)) => at,
-                    Ok(Boundary::Frees(at)) => {
-                        voters.clone_from(&table.placing.of(group)?.voters);
-                        at
-                    }
-                    Err(cause) => {
-                        let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, cause };
-                        tracing::info!("{kept}");
-                        self.kept_whole.push(kept);
-                        return None;
-                    }
+                let urge = if nodes.iter().any(is_cramped) { Urge::Room } else { Urge::Evenness };
+                let (at, mut voters) = match self.boundary(now, (group, bytes, urge), basis, leave)? {
+                    Boundary::Spreads(at) => (at, voters),
+                    Boundary::Frees(at) => (at, basis.table.placing.of(group)?.voters.clone()),
                 };
                 runtime::mark!("placing.split");
                 voters.sort_unstable();
                 PlacingChange::Split { at, voters }
             }
         })
+    }
+
+    /// Where a group splits to give `bytes` away. `None`: it is kept whole, or its next profile is awaited.
+    fn boundary(
+        &mut self,
+        now: Time,
+        (group, bytes, urge): (GroupId, u64, Urge),
+        Basis { members, table, sizes, hold_time, .. }: &Basis<'_>,
+        leave: &Leave<'_>,
+    ) -> Option<Boundary> {
+        let (slots, size, least) = (table.ranges.slots(group), sizes(group), BYTES_MIN.cast_unsigned());
+        let profile = self.profile(now, (group, &slots, size), interval(*hold_time) * MISSED_MAX)?;
+        let is_undone = |at| members.undone().iter().any(|undone| undone.start < at && at < undone.end);
+        let found = match (profile.boundary(bytes, least), urge) {
+            (Some(boundary), Urge::Room) => Ok(boundary),
+            // The chosen nodes may lack the room for a larger part, so that stays until it can move as a whole.
+            (None, Urge::Room) => (profile.boundary(size / 2, least).map(|half| Boundary::Frees(half.at())))
+                .ok_or(Cause::HeavySlot(size)),
+            (None, Urge::Evenness) => Err(Cause::HeavySlot(size)),
+            (Some(boundary), _) if is_undone(boundary.at()) => Err(Cause::Undone),
+            (Some(boundary), _) if cuts_much(&(leave.loads)(), slots.clone(), boundary.at()) => {
+                Err(Cause::CutWork)
+            }
+            (Some(boundary), Urge::Evenness) => Ok(boundary),
+        };
+        if let Err(cause) = found {
+            let kept = KeptWhole { group, slots, until: now + REMEMBERED_FOR, cause };
+            tracing::info!("{kept}");
+            self.kept_whole.push(kept);
+        }
+        found.ok()
     }
 }
 

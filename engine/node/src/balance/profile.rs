@@ -27,6 +27,14 @@ pub(super) enum Boundary {
     Frees(u16),
 }
 
+impl Boundary {
+    /// The first slot of the new group.
+    pub(super) fn at(self) -> u16 {
+        let (Boundary::Spreads(at) | Boundary::Frees(at)) = self;
+        at
+    }
+}
+
 /// The bytes of a group's slots, in short. They count as even between two marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Profile {

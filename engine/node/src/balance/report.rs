@@ -1,6 +1,6 @@
 //! What a node says of its cores and its requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net::slot::SLOT_COUNT;
@@ -49,8 +49,8 @@ pub(crate) struct ShardLoad {
     pub(crate) decided: Traffic,
     /// Those of the groups that it leads.
     pub(crate) profiles: BTreeMap<GroupId, Profile>,
-    /// Those have been taken since the last report.
-    pub(crate) has_new_profiles: bool,
+    /// The groups whose profile has been taken since the last report.
+    pub(crate) surveyed: BTreeSet<GroupId>,
 }
 
 /// The load of one node.

@@ -195,9 +195,9 @@ fn a_large_group_splits_for_an_empty_shard_and_neighbours_that_share_their_work_
     assert_eq!((model.moves, model.hindrance()), (2, Some(Hindrance::Undone)));
 }
 
-/// Six nodes of one shard, with these voters for group 0 and the groups behind it.
-fn six_nodes(voters: &[[u16; 3]]) -> Members {
-    let mut members = Members { nodes: (1..=6).map(|id| node(id, 1)).collect(), ..Members::default() };
+/// Some nodes of one shard, with these voters for group 0 and the groups behind it.
+fn placed(nodes: u16, voters: &[[u16; 3]]) -> Members {
+    let mut members = Members { nodes: (1..=nodes).map(|id| node(id, 1)).collect(), ..Members::default() };
     let reports = (0..).zip(voters).map(|(group, voters)| PlacingChange::Report {
         group: GroupId(group),
         voters: voters.map(NodeId).into(),
@@ -218,9 +218,13 @@ fn spanning(busy: u16, free_bytes: u64) -> Report {
     Report { wants_balance: true, rate: 500, cores, samples, free_bytes, ..Report::default() }
 }
 
-/// What becomes of one group of 1 GiB on three of six nodes, which all give one report: the boundary of its split, or why it stays whole.
 fn split_among_six(report: &Report) -> Result<u16, String> {
-    let members = six_nodes(&[[1, 2, 3], [1, 2, 3]]);
+    split_among(6, |_| report.clone())
+}
+
+/// What becomes of one group of 1 GiB on three of some nodes, by their reports: the boundary of its split, or why it stays whole.
+fn split_among(nodes: u16, report_of: impl Fn(u16) -> Report) -> Result<u16, String> {
+    let members = placed(nodes, &[[1, 2, 3], [1, 2, 3]]);
     let (table, hold_time) = (members.table.as_deref().unwrap(), Duration::from_secs(10));
     let basis = Basis {
         members: &members,
@@ -234,7 +238,7 @@ fn split_among_six(report: &Report) -> Result<u16, String> {
     let outlook = Outlook { leaders: &|_| Some(NodeId(1)), replace_after: hold_time, can_split: true };
     let (mut balancer, now) = (Balancer::default(), Time(0) + hold_time);
     balancer.review(now, &basis);
-    (1..=6).for_each(|id| balancer.hear(now, NodeId(id), report.clone()));
+    (1..=nodes).for_each(|id| balancer.hear(now, NodeId(id), report_of(id)));
     match balancer.place(now, &basis, &outlook)[..] {
         [Command::Placing { change: PlacingChange::Split { at, .. }, .. }] => Ok(at),
         [] => Err(balancer.planner.kept_whole.iter().map(ToString::to_string).collect()),
@@ -264,8 +268,34 @@ fn a_split_goes_by_the_sizes_of_the_slots_and_is_left_out_if_it_cannot_help() {
 }
 
 #[test]
+fn a_group_of_heavy_slots_is_halved_if_its_disks_are_too_full() {
+    let mut by_slot = vec![0; SLOT_COUNT.into()];
+    by_slot[20..22].fill(GIB / 2);
+    let profile = Profile::of(0..SLOT_COUNT, &by_slot);
+    let split = |free_bytes| {
+        split_among(9, |id| Report {
+            samples: Vec::new(),
+            profiles: [(GroupId(1), profile.clone())].into(),
+            ..spanning(100, if id <= 3 { free_bytes } else { 9 * GIB })
+        })
+    };
+    assert!(split(9 * GIB).unwrap_err().contains("one large key"));
+    assert_eq!(split(GIB / 10), Ok(21));
+}
+
+#[test]
+fn the_profiles_of_a_thousand_groups_fit_a_small_report() {
+    let profile = Profile::of(0..1000, &[1 << 20; 1000]);
+    let profiles = (1..=1000).map(|group| (GroupId(group), profile.clone())).collect();
+    let (report, mut bytes) = (Report { profiles, ..spanning(100, GIB) }, Vec::new());
+    report.encode(&mut bytes);
+    assert!(bytes.len() < 160_000, "{}", bytes.len());
+    assert_eq!(Report::decode(&bytes), Some(report));
+}
+
+#[test]
 fn neighbours_on_different_nodes_merge_only_if_their_shared_work_weighs_and_three_nodes_can_hold_both() {
-    let table = six_nodes(&[[1, 2, 3], [1, 2, 3], [4, 5, 6]]).table.unwrap();
+    let table = placed(6, &[[1, 2, 3], [1, 2, 3], [4, 5, 6]]).table.unwrap();
     let merges = |busy, free_bytes| {
         let found = findings(&Facts {
             ranges: &table.ranges,

@@ -85,20 +85,20 @@ impl Balancing {
     }
 }
 
-/// Adds what only the leaders of a shard know to its next report. A busy leader keeps its last profile.
+/// Adds what only the leaders of a shard know to its next report. A busy leader keeps its last profile until a later review.
 pub(crate) fn survey_leaders(turn: &Turn, groups: &Groups) {
     if !turn.directory.is_measured.load(Ordering::Relaxed) {
         return;
     }
     let mut load = turn.directory.shard(turn.shard).load();
-    let needs_profiles =
-        !std::mem::replace(&mut load.has_new_profiles, true) && groups.table().placing.is_placed();
+    let is_placed = groups.table().placing.is_placed();
     load.profiles.retain(|group, _| groups.leads(*group));
     for replica in groups.numbers().map(|number| &groups[number]).filter(|own| own.leads() && !own.is_busy())
     {
         let (group, machine) = (replica.group(), replica.machine());
         load.decided.add(machine.take_traffic());
-        if let Some(mut profile) = needs_profiles.then(|| machine.profile()).flatten() {
+        let is_due = is_placed && load.surveyed.insert(group);
+        if let Some(mut profile) = is_due.then(|| machine.profile()).flatten() {
             profile.bytes = turn.directory.groups.bytes(group);
             load.profiles.insert(group, profile);
         }
