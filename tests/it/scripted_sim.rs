@@ -628,6 +628,11 @@ fn leaders_stay_for_a_long_transaction() {
 }
 
 #[test]
+fn a_leader_without_a_quorum_proves_no_read() {
+    on_many_seeds(race_scripts::a_leader_without_a_quorum_proves_no_read);
+}
+
+#[test]
 fn time_never_goes_back_between_groups() {
     on_many_seeds(race_scripts::time_never_goes_back_between_groups);
 }

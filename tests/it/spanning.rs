@@ -137,6 +137,31 @@ fn a_key_that_a_transaction_creates_and_removes_breaks_a_watch() {
 }
 
 #[test]
+fn blind_writes_of_the_same_keys_at_all_shards_of_a_node_do_not_abort_each_other() {
+    let cluster = start(Options { nodes: 1, groups: Some(8), shards: 4, ..Options::default() });
+    let keys = Vec::from_iter((0..16).map(|number| format!("key{number}")));
+    let pipeline = Vec::from_iter(keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), b"x"]));
+    let write = |address| {
+        let mut client = connect(address);
+        for _ in 0..100 {
+            let replies = client.pipeline(&pipeline).expect("they are answered");
+            assert!(replies.iter().all(|reply| reply.error_code().is_none()), "{replies:?}");
+        }
+    };
+    std::thread::scope(|scope| {
+        let addresses = cluster.shard_addresses(1).into_iter().cycle().take(16);
+        addresses.for_each(|address| _ = scope.spawn(move || write(address)));
+    });
+    let page = cluster.page(1, "/metrics/standard").expect("it serves its pages");
+    let samples = page.lines().filter(|line| line.starts_with("ringraft_transaction_retries_total"));
+    let retries = samples.map(|line| line.rsplit(' ').next().and_then(|count| count.parse::<u64>().ok()));
+    // A slow disk can hold a transaction up for so long that the next ones begin beside it.
+    let retries =
+        retries.sum::<Option<u64>>().filter(|_| page.contains("ringraft_transaction_retries_total"));
+    assert!(retries.is_some_and(|count| count < 50), "{retries:?}");
+}
+
+#[test]
 fn a_cache_hears_once_of_a_flush_of_all_groups() {
     let cluster = one_node(16);
     let cache = &mut connect(cluster.address(1));

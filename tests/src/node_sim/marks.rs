@@ -125,6 +125,12 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("task.decided", Elsewhere("tests/it/long_work.rs: a long script")),
     ("task.flush_ended", Reached::ByTypedSeeds),
     ("task.replaced", Elsewhere("a snapshot must arrive during long work: few seeds have that")),
+    ("sending.run", Reached::BySpanningSeeds),
+    (
+        "sending.borrows_after_all",
+        Reached::Elsewhere("tests/it/scripted_sim.rs plays the scripts of race_scripts.rs"),
+    ),
+    ("pipeline.handed", Reached::BySpanningSeeds),
     ("borrowing.waits", Reached::BySpanningSeeds),
     ("borrowing.patched", Reached::BySpanningSeeds),
     ("locks.parked", Reached::BySpanningSeeds),

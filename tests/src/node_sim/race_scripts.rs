@@ -103,6 +103,20 @@ pub fn a_lost_lock_voids_its_reads(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A leader that is cut off grants a shared lock at once, and its reads still get no reply.
+pub fn a_leader_without_a_quorum_proves_no_read(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    reset(&mut script);
+    script.lead_group(GroupId(3), 1);
+    script.pass(50 * MS);
+    script.cut(&[1]);
+    script.send(1, &split("MGET c d"));
+    script.pass(500 * MS);
+    script.claim(!script.has_reply(), "one of three nodes answers a read");
+    script.heal();
+    script.end();
+}
+
 /// A client is told the truth, when the leaders recover its transaction while its coordinator is late or cut off.
 pub fn a_recovery_agrees_with_the_coordinator(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);
@@ -250,6 +264,11 @@ pub fn time_never_goes_back_between_groups(mut random: Rng, trace: Trace) {
         matches!(both.items(), Some([c, d]) if c == d),
         &format!("keys with one deadline are {both:?}"),
     );
+
+    // The groups rehearse these commands at different times.
+    ask(&mut script, 0, "MULTI; INCR c; INCR d; PEXPIRE c 100000; PEXPIRE d 100000; EXEC");
+    let [c, d] = ["PEXPIRETIME c", "PEXPIRETIME d"].map(|line| number(&ask(&mut script, 0, line)));
+    script.claim(c == d, &format!("one time to live ends at {c} and {d}"));
 
     // The time entry for an earlier key is under way when the deadline of `d` passes.
     reset(&mut script);

@@ -43,6 +43,8 @@ pub struct LedStep {
     pub growth: u64,
     /// It may change the group's range. Nothing is led until it is applied, and the locks are [opened](Locks::open) anew.
     pub changes_range: bool,
+    /// No client waits for its entry, so that may wait for the next write of the log.
+    pub can_wait: bool,
 }
 
 /// When a request is asked about.

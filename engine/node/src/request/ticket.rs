@@ -95,7 +95,13 @@ impl Ticket {
     /// Whether both are parts of one command.
     #[inline]
     pub fn is_with(self, other: Ticket) -> bool {
-        (self.socket, self.reply) == (other.socket, other.reply)
+        self.is_of_same_connection(other) && self.reply == other.reply
+    }
+
+    /// Whether both are of one connection.
+    #[inline]
+    pub fn is_of_same_connection(self, other: Ticket) -> bool {
+        (self.socket, self.origin) == (other.socket, other.origin)
     }
 
     /// Whether it names a speculative read.

@@ -693,7 +693,9 @@ impl<D: Disk> Shard<D> {
         self.turn.fatal.take().map_or(Ok(()), Err)?;
         self.store.check_damage(&self.turn)?;
         self.log.note_time(self.turn.read_clock());
-        self.log.end_turn(self.turn.now, self.groups.under_way(&self.log));
+        if !self.groups.can_batch_wait(&self.log) || !self.log.defers_batch(self.turn.now) {
+            self.log.end_turn(self.turn.now, self.groups.under_way(&self.log));
+        }
         self.log.spawn_jobs(&self.turn);
         Ok(())
     }

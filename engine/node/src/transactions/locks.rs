@@ -34,6 +34,8 @@ pub(super) struct Holder {
     pub(super) prepared: Option<(Vec<u8>, u64)>,
     pub(super) reviews: u32,
     pub(super) silent_reviews: u32,
+    /// Its transaction has read nothing in this group.
+    pub(super) is_blind: bool,
     /// A request waits for it.
     pub(super) is_wanted: bool,
 }

@@ -178,8 +178,9 @@ impl<G: Guarded> Locks for G {
                 table.holders.entry(id).or_default().prepared = Some((groups.to_vec(), growth));
             }
             StepAction::Commit { .. } | StepAction::Abort => {
-                if let Some(Holder { claim, prepared: Some((_, growth)), .. }) = table.remove(id) {
-                    return LedStep { growth, changes_range: claim.is_whole && self.may_change_range() };
+                if let Some(Holder { claim, prepared: Some((_, growth)), is_blind, .. }) = table.remove(id) {
+                    let changes_range = claim.is_whole && self.may_change_range();
+                    return LedStep { growth, changes_range, can_wait: is_blind && !claim.is_whole };
                 }
             }
             _ => {}
@@ -266,6 +267,7 @@ fn lock(
             return Passage::Answered(NEVER.into());
         }
     } else if claim.is_empty() {
+        table.granted(id, grant).into_iter().for_each(|holder| holder.is_blind &= needs.is_empty());
         return Passage::Free;
     }
     if let Err(waits) = table.clear_way(id, &claim, Claimant::Transaction) {
@@ -275,9 +277,17 @@ fn lock(
         *last_grant += 1;
         let claim = Claim { is_shared: claim.is_shared, ..Claim::default() };
         let worked_ms = unix_ms.saturating_sub(ahead_ms).saturating_sub(id.age_ms);
-        Holder { grant: *last_grant, claim, since_ms: unix_ms, worked_ms, ..Holder::default() }
+        Holder {
+            grant: *last_grant,
+            claim,
+            since_ms: unix_ms,
+            worked_ms,
+            is_blind: true,
+            ..Holder::default()
+        }
     });
     holder.claim.add(&claim);
+    holder.is_blind &= needs.is_empty();
     // Blind writes read nothing, and their Prepare proves the grant.
     let (logged_ms, logged_ahead_ms) = app.logged_time_ms();
     if needs.is_empty() && !claim.is_shared && !claim.is_whole && ahead_ms == logged_ahead_ms {
@@ -285,7 +295,6 @@ fn lock(
         Grant { id, number: holder.grant, time_ms, ahead_ms, until_ms: u64::MAX }.put(&mut answer);
         return Passage::Answered(answer);
     }
-    Passage::Replaced(
-        Step::new(id, StepAction::Lock { grant: holder.grant, claim: Claim::default(), needs }).to_vec(),
-    )
+    let claim = Claim { is_shared: claim.is_shared, ..Claim::default() };
+    Passage::Replaced(Step::new(id, StepAction::Lock { grant: holder.grant, claim, needs }).to_vec())
 }

@@ -103,7 +103,7 @@ impl RestoreOptions {
 }
 
 fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (args, now_ms, at @ (db, key)) = (job.args, job.now_ms, job.key_in(1)?);
+    let (args, now_ms, at @ (db, key)) = (job.args, job.now_ms(), job.key_in(1)?);
     let (options, dialect) = (RestoreOptions::parse(Options(&args[4..]))?, job.dialect());
     let (keys, out) = job.write()?;
     if !options.replaces && !options.adds_groups && keys.exists(db, key) {

@@ -203,7 +203,7 @@ fn persist(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn tell(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (db, key, now_ms) = (job.db, job.key(1)?, job.now_ms);
+    let (db, key, now_ms) = (job.db, job.key(1)?, job.now_ms());
     let (keys, out) = job.read()?;
     let answer = match keys.expires(db, key) {
         None => -2,

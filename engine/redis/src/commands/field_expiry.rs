@@ -223,7 +223,7 @@ fn persist(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn tell(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (fields, now_ms, room) = (only_fields(job)?, job.now_ms, job.room);
+    let (fields, now_ms, room) = (only_fields(job)?, job.now_ms(), job.room);
     let (hash, keys, out) = job.view::<Hash>()?;
     reply::array_header(out, fields.len());
     room.each(out, fields, |out, field| match hash.get(keys, field).map(|_| hash.deadline(keys, field)) {

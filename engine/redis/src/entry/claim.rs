@@ -56,6 +56,13 @@ impl Call<'_> {
         Registry::spec(self.number).is_some_and(|spec| spec.name == name)
     }
 
+    /// Whether it runs a script or a function. Only those may be called with keys or without, and not from a script.
+    #[doc(hidden)]
+    pub fn runs_script(&self) -> bool {
+        Registry::spec(self.number)
+            .is_some_and(|spec| spec.has(Flag::NoMandatoryKeys) && spec.has(Flag::NoScript))
+    }
+
     /// Whether it is a read whose reply changes with each millisecond or second.
     #[doc(hidden)]
     pub fn tells_time(&self) -> bool {

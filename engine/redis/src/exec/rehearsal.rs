@@ -59,6 +59,8 @@ pub struct Rehearsal<'k> {
     changes: u64,
     /// A lookup has skipped a key that expired after the log's time, or has found a hash with an expired field.
     missed_expired: Cell<bool>,
+    /// Its commands would do the same at any time before this one.
+    holds_until_ms: Cell<u64>,
     /// The memory that the changes take, here or in a replica that applies them.
     taken_bytes: u64,
     /// What they may take with the request that runs.
@@ -141,6 +143,7 @@ impl<'k> Rehearsal<'k> {
             scripts: base.scripts().clone(),
             changes: 0,
             missed_expired: Cell::new(false),
+            holds_until_ms: Cell::new(u64::MAX),
             taken_bytes: 0,
             allowed_bytes: base.limits().memory_bytes,
             work_until: u64::MAX,
@@ -191,6 +194,11 @@ impl<'k> Rehearsal<'k> {
         self.missed_expired.take()
     }
 
+    /// The first time at which its commands could have had another result: a key that they have seen expires, or they have asked for the time.
+    pub(crate) fn holds_until_ms(&self) -> u64 {
+        self.holds_until_ms.get()
+    }
+
     /// Whether nothing has changed that is watched under a number.
     pub(crate) fn is_unchanged(&self, token: u64) -> bool {
         let is_as_before = |watched: &Watched| {
@@ -202,7 +210,11 @@ impl<'k> Rehearsal<'k> {
     }
 
     fn is_alive(&self, expires: Option<NonZeroU64>) -> bool {
-        expires.is_none_or(|at| at.get() > self.now_ms)
+        let Some(at_ms) = expires.map(u64::from) else { return true };
+        if at_ms > self.now_ms {
+            self.holds_until_ms.update(|until_ms| until_ms.min(at_ms));
+        }
+        at_ms > self.now_ms
     }
 
     /// A deadline as the running command sees it.
@@ -373,6 +385,7 @@ impl Parts for Rehearsal<'_> {
 
 impl Keyspace for Rehearsal<'_> {
     fn now_ms(&self) -> u64 {
+        self.holds_until_ms.set(self.now_ms.saturating_add(1));
         self.now_ms.saturating_add(self.shift_ms)
     }
 

@@ -47,9 +47,8 @@ pub struct Job<'j> {
     pub name: &'static str,
     /// The database.
     pub db: u8,
-    /// The time in milliseconds since 1970: the log's, or when a question was asked. Keys expire by the
-    /// log's.
-    pub now_ms: u64,
+    /// The time that the leader has stamped on its call.
+    stamp_ms: u64,
     /// How long the reply may get, and its dialect.
     pub(crate) room: Room,
     /// For each key of a blocking command: whether the attempt skips it.
@@ -69,6 +68,15 @@ impl<'j> Job<'j> {
     pub fn needs(&self, level: u16) -> Result<(), Stop> {
         let feature = Feature { what: "this option", needs: Level(level) };
         feature.allowed_at(self.level).map_err(|too_low| format!("LEVEL {too_low}").into())
+    }
+
+    /// The time in milliseconds since 1970: the log's, or when a question was asked. Keys expire by the log's.
+    pub fn now_ms(&self) -> u64 {
+        self.stamp_ms.max(match &self.keys {
+            Access::Check => 0,
+            Access::Read(keys) => keys.now_ms(),
+            Access::Write(keys) => keys.now_ms(),
+        })
     }
 
     /// The release of Redis that the command follows.
@@ -204,7 +212,7 @@ pub(crate) fn check_at(
         args,
         name,
         db: 0,
-        now_ms: 0,
+        stamp_ms: 0,
         room: Room::behind(&out, Limits::RELEASED).speaking(Dialect::at(level)),
         skipped: &[],
         level,
@@ -287,21 +295,20 @@ fn run(call: &Call<'_>, keys: Access<'_>, room: Room, skipped: &[bool], out: &mu
     let Some((row, work)) = known(call, &mut args) else { return false };
     let start = out.len();
     let (done, has_looked) = {
-        let (keys, log_ms) = match keys {
-            Access::Check => (Access::Check, 0),
-            Access::Read(keys) => (Access::Read(keys), keys.now_ms()),
+        let keys = match keys {
+            Access::Check => Access::Check,
+            Access::Read(keys) => Access::Read(keys),
             Access::Write(keys) => {
                 keys.aim_ids(call.db, args.get(1).copied().unwrap_or_default());
-                let log_ms = keys.now_ms();
-                (Access::Write(keys), log_ms)
+                Access::Write(keys)
             }
         };
-        let (db, now_ms, level) = (call.db, call.time_ms.max(log_ms), call.dialect().last_level());
+        let (db, stamp_ms, level) = (call.db, call.time_ms, call.dialect().last_level());
         let mut job = Job {
             args: &args,
             name: row.name,
             db,
-            now_ms,
+            stamp_ms,
             room: room.speaking(call.dialect()),
             skipped,
             level,

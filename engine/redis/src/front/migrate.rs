@@ -78,7 +78,7 @@ fn places(args: &[&[u8]]) -> Places {
 
 /// Answers name, time to live and payload of each key that exists.
 pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (args, db, now_ms, room) = (job.args, job.db, job.now_ms, job.room);
+    let (args, db, now_ms, room) = (job.args, job.db, job.now_ms(), job.room);
     let names: Vec<&[u8]> = Choices::parse(args)?.keys.map(|at| job.key(at)).collect::<Result<_, _>>()?;
     let (_target_db, _timeout) = (job.integer(4)?, job.integer(5)?);
     let (keys, out) = job.read()?;

@@ -18,6 +18,7 @@ use super::messaging::notices::called_node;
 use super::shared::Shared;
 use super::transit::UnderWay;
 use crate::setup::RedisSetup;
+use crate::transactions::{Item, Output};
 use node::app::{Events, Fed, SharedSetup};
 use node::base::io::{Action, Input};
 use node::request::files::MOMENT_QUESTION;
@@ -53,6 +54,10 @@ pub(super) enum Message {
     Relocate(Directive),
     /// It follows a survey, and keeps connections from moving until the shard has had that.
     Surveyed(UnderWay),
+    /// Requests of the sender's connections, for the transaction that all shards share.
+    Handed(Vec<Item>),
+    /// What has become of such requests.
+    Carried(Vec<Output>),
 }
 
 impl Front for Clients {
@@ -95,6 +100,8 @@ impl Front for Clients {
                 self.review_bundling();
             }
             Message::Surveyed(under_way) => drop(under_way),
+            Message::Handed(items) => self.take_handed(items),
+            Message::Carried(outputs) => self.carry_out_for_transactions(host, outputs),
             Message::Subscribed => self.messaging.note_subscriptions(),
         }
     }

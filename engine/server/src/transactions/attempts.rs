@@ -7,7 +7,7 @@ use net::resp::reply;
 use net::steps::Grant;
 use redis::Command;
 use redis::cross_group::{
-    Arena, Borrowed, Clocks, Copied, Need, Needs, Settled, Window, copy_loan, for_each_loan,
+    Arena, Borrowed, Clocks, Copied, Need, Needs, Sending, Settled, Window, copy_loan, for_each_loan,
 };
 
 use super::passes::{Fetcher, HeldDecider, Run, Waiting};
@@ -26,6 +26,9 @@ const RETRIES_MAX: u32 = 256;
 /// The pause after a step has failed.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// A shard sends no commands for this long once that has failed, so that a load which sets deadlines wastes few attempts.
+const BORROWING_TIME: Duration = Duration::from_millis(100);
+
 /// Makes attempts until each request is answered or given back.
 pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patience: Duration) {
     link.begin_anew();
@@ -37,13 +40,13 @@ pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patienc
         let (began, ranges) = (link.now(), link.ranges.borrow().clone());
         let attempt = match items.iter().all(Item::is_query) {
             true => query(link, &mut items, patience).await,
-            false => Box::pin(write(link, &mut items, (patience, &waited))).await,
+            false => Box::pin(write(link, &mut items, Waiting { patience, waited: &waited })).await,
         };
         let Err(mut trouble) = attempt else { return };
         // The connections that must wait stay together. Apart they would wait for each other too.
         let is_one = lesser_company(&items) != Some(Company::Connection);
         if trouble == Trouble::Slow
-            && (is_one || keep_hindered(link, &mut items, |one, next| one.socket == next.socket))
+            && (is_one || keep_hindered(link, &mut items, Ticket::is_of_same_connection))
         {
             link.hindering.take();
             trouble = link.wait_without_locks().await;
@@ -82,7 +85,7 @@ pub(super) async fn coordinate(link: &Carrier, mut items: Vec<Item>, mut patienc
 /// The company in which some requests are parted. `None`: they are one command.
 fn lesser_company(items: &[Item]) -> Option<Company> {
     let (first, last) = (items.first()?.to, items.last()?.to);
-    (!first.is_with(last)).then_some(if first.socket == last.socket {
+    (!first.is_with(last)).then_some(if first.is_of_same_connection(last) {
         Company::Command
     } else {
         Company::Connection
@@ -154,11 +157,13 @@ async fn query(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Res
     Ok(())
 }
 
-/// Runs the requests on borrowed keys, and commits their changes.
+/// Runs the requests in their groups or on borrowed keys, and commits their changes.
 async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> Result<(), Trouble> {
     let (shard, mut run) = (&link.shard, Run::new(link, items));
-    let (Settled { mut replies, published, changes, tells_time }, clocks) =
-        borrow_and_run(link, &mut run, items, waiting).await?;
+    let (Settled { mut replies, published, changes, tells_time }, clocks) = match plan_sending(link, items) {
+        Some(sending) => send_and_run(link, sending, waiting.patience).await?,
+        None => borrow_and_run(link, &mut run, items, waiting).await?,
+    };
     let predecessors = Predecessors::of(link, &replies).await?;
     let prepared = if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
         link.release().await?;
@@ -185,7 +190,10 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
         replies.insert(*place, Vec::new());
         reply::error(&mut replies[*place], format_args!("{words}"));
     }
-    if shard.has_caches.get() && lesser_company(items) != Some(Company::Connection) {
+    if shard.has_caches.get()
+        && items[0].to.origin.is_none()
+        && lesser_company(items) != Some(Company::Connection)
+    {
         link.writer.set(items[0].to.socket);
     }
     // The Commits go first, so that the next requests of these clients meet no lock.
@@ -199,7 +207,32 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
     Ok(())
 }
 
-/// Finds the result of the requests, and the time at which it holds. The loans end with it.
+/// The commands that the groups can run by themselves, if all can.
+fn plan_sending(link: &Carrier, items: &[Item]) -> Option<Sending> {
+    (link.now() >= link.shard.borrows_until.get()).then_some(())?;
+    Sending::plan(items.iter().map(|item| &item.bytes[..]), &link.ranges.borrow(), &link.shard.tuning.get())
+}
+
+/// Has the groups find the result of their commands, and returns it with the time at which it holds.
+async fn send_and_run(
+    link: &Carrier,
+    mut sending: Sending,
+    patience: Duration,
+) -> Result<(Settled, Clocks), Trouble> {
+    while !sending.needs.is_empty() {
+        for Granted { group, needs, answer } in link.lock(sending.needs.take_round(), false, patience).await?
+        {
+            sending.take_answer(group, &needs, &answer).ok_or(MALFORMED)?;
+        }
+    }
+    sending.settle().ok_or_else(|| {
+        runtime::mark!("sending.borrows_after_all");
+        link.shard.borrows_until.set(link.now() + BORROWING_TIME);
+        Trouble::Lost
+    })
+}
+
+/// Finds the same on borrowed keys. The loans end with it.
 async fn borrow_and_run(
     link: &Carrier,
     run: &mut Run<'_>,

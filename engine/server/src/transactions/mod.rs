@@ -13,7 +13,7 @@ mod attempts;
 mod cargo;
 mod item;
 mod moment;
-mod passes;
+pub(crate) mod passes;
 mod ranking;
 
 use std::cell::{Cell, RefCell};
@@ -51,6 +51,13 @@ pub(crate) enum Output {
     Retried,
 }
 
+impl Output {
+    /// The ticket of the request that it ends, if it ends one.
+    pub(crate) fn ticket_mut(&mut self) -> Option<&mut Ticket> {
+        if let Output::Answer(to, ..) | Output::Back(Item { to, .. }) = self { Some(to) } else { None }
+    }
+}
+
 /// Looks up the text of a script by its name.
 pub(crate) type Texts = Box<dyn Fn(&[u8; 40]) -> Option<Arc<[u8]>>>;
 
@@ -63,6 +70,8 @@ pub(crate) struct Context {
     pub(crate) tuning: Cell<Tuning>,
     /// One of them has lately ended well, so those that lose their locks try again until this time.
     pub(crate) patient_until: Cell<Time>,
+    /// Commands that went to their groups have lately had to borrow after all. None is sent before this time.
+    borrows_until: Cell<Time>,
     /// Clients cache keys, so replies wait for the Commits, which invalidate those.
     pub(crate) has_caches: Cell<bool>,
     pub(crate) outputs: RefCell<Vec<Output>>,
@@ -71,6 +80,8 @@ pub(crate) struct Context {
     /// The compiled scripts. A pass takes one set, and compiles its own if none is left.
     #[expect(clippy::vec_box, reason = "they are large, and move with each pass")]
     deciders: RefCell<Vec<Box<Decider>>>,
+    /// Each pass that may wait holds a clone.
+    pub(crate) waiting_passes: Rc<()>,
     /// The libraries that were borrowed last, behind their digest.
     libraries: RefCell<(u64, Rc<[u8]>)>,
 }
@@ -83,10 +94,12 @@ impl Context {
             receivers: None,
             tuning: Cell::default(),
             patient_until: Cell::new(Time(0)),
+            borrows_until: Cell::new(Time(0)),
             has_caches: Cell::new(false),
             outputs: RefCell::default(),
             next_rank: Cell::new(Rank { group: 0, term: 0, number: 0 }),
             deciders: RefCell::default(),
+            waiting_passes: Rc::default(),
             libraries: RefCell::default(),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use redis::cross_group::{AtMiss, Borrowed, Fetch, Pass, Settled, script_time_ms};
@@ -36,6 +37,9 @@ const BORROWED_BYTES_MAX: u64 = 256 << 20;
 /// The unused Lua machines that a shard keeps.
 const DECIDERS_MAX: usize = 4;
 
+/// Further passes of a shard guess until one of these has ended, since each holds a Lua machine and a stack while it waits.
+pub(crate) const WAITING_PASSES_MAX: usize = 64;
+
 /// Why a fetch has not brought all that is needed.
 enum Failure {
     Trouble(Trouble),
@@ -49,24 +53,28 @@ impl From<Trouble> for Failure {
     }
 }
 
-/// How long an attempt waits for one lock, and how long its transaction has waited for keys.
-pub(super) type Waiting<'w> = (Duration, &'w Cell<Duration>);
+/// The waits of an attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Waiting<'w> {
+    /// How long it waits for one lock.
+    pub(super) patience: Duration,
+    /// How long it and the attempts before have waited for keys.
+    pub(super) waited: &'w Cell<Duration>,
+}
 
 /// Locks and borrows for one attempt.
 pub(super) struct Fetcher<'l> {
     link: &'l Carrier,
-    patience: Duration,
+    waiting: Waiting<'l>,
     /// The attempt has begun with one command.
     is_alone: bool,
-    /// With the attempts before.
-    waited: &'l Cell<Duration>,
     /// That of a fetch within a pass.
     failure: RefCell<Option<Failure>>,
 }
 
 impl<'l> Fetcher<'l> {
-    pub(super) fn new(link: &'l Carrier, (patience, waited): Waiting<'l>, is_alone: bool) -> Fetcher<'l> {
-        Fetcher { link, patience, is_alone, waited, failure: RefCell::default() }
+    pub(super) fn new(link: &'l Carrier, waiting: Waiting<'l>, is_alone: bool) -> Fetcher<'l> {
+        Fetcher { link, waiting, is_alone, failure: RefCell::default() }
     }
 
     /// Locks and borrows all that is needed.
@@ -74,8 +82,8 @@ impl<'l> Fetcher<'l> {
         while !borrowed.needs.borrow().is_empty() {
             let (began, bytes_before) = (self.link.now(), borrowed.bytes());
             let round = borrowed.needs.borrow_mut().take_round();
-            let granted = self.link.lock(round, false, self.patience).await;
-            self.waited.update(|waited| waited + self.link.now().saturating_sub(began));
+            let granted = self.link.lock(round, false, self.waiting.patience).await;
+            self.waiting.waited.update(|waited| waited + self.link.now().saturating_sub(began));
             for Granted { group, needs, answer } in granted? {
                 borrowed.take_answer(group, needs, answer).ok_or(MALFORMED)?;
             }
@@ -94,7 +102,7 @@ impl<'l> Fetcher<'l> {
         let excess = match bytes {
             SHARED_BYTES_MAX.. if !self.is_alone => return Err(Trouble::Heavy.into()),
             _ if bytes as u64 > bytes_max => format!("reads more than {} MiB", bytes_max >> 20),
-            _ if self.waited.get() > waited_max && !script_time.is_zero() => {
+            _ if self.waiting.waited.get() > waited_max && !script_time.is_zero() => {
                 format!("has waited for its keys for {} s (see busy-reply-threshold)", waited_max.as_secs())
             }
             _ => return Ok(()),
@@ -196,7 +204,8 @@ impl<'l> Run<'l> {
             let is_joined = |place: usize| place > 0 && items[place].to.is_with(items[place - 1].to);
             let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
             let requests = places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place)));
-            let waits = fetcher.is_alone && spent > saved || !self.link.shard.fetches_ahead;
+            let has_room = Rc::strong_count(&self.link.shard.waiting_passes) <= WAITING_PASSES_MAX;
+            let waits = fetcher.is_alone && spent > saved && has_room || !self.link.shard.fetches_ahead;
             let before = pulse::counted_by_task();
             let pass = self.pass(borrowed, if waits { AtMiss::Waits } else { AtMiss::Guesses }, requests)?;
             spent += pulse::duration_of(pulse::counted_by_task().wrapping_sub(before), pulse::UNIT);
@@ -247,6 +256,7 @@ impl<'l> Run<'l> {
         at_miss: AtMiss,
         requests: impl Iterator<Item = (&'r [u8], bool)>,
     ) -> Result<Pass, Trouble> {
+        let _waiting = matches!(at_miss, AtMiss::Waits).then(|| Rc::clone(&self.link.shard.waiting_passes));
         let mut held = HeldDecider::take(&self.link.shard);
         // A decider that has panicked does not go back.
         let mut decider = held.1.take().expect("it is taken");
@@ -262,10 +272,9 @@ impl<'l> Run<'l> {
 
 /// Whether a request is or contains a script or a function.
 fn runs_script(item: &Item) -> bool {
-    const NAMES: [&str; 6] = ["eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"];
     let mut has_one = false;
     if let Some(command) = Command::unwrapped(&item.bytes) {
-        command.for_each_call(|call| has_one |= NAMES.iter().any(|name| call.is_named(name)));
+        command.for_each_call(|call| has_one |= call.runs_script());
     }
     has_one
 }

@@ -467,6 +467,15 @@ impl Groups {
         }
     }
 
+    /// Whether the open batch has entries, and nothing waits for any of them.
+    #[inline]
+    pub(super) fn can_batch_wait<D: Disk>(&self, log: &Log<D>) -> bool {
+        let mut writers =
+            self.writing.iter().rev().take_while(|(batch, _)| *batch == log.building()).peekable();
+        let can_wait = |replica: &Replica| replica.can_entries_wait(|| log.visible(replica.group()));
+        writers.peek().is_some() && writers.all(|(_, number)| can_wait(&self.replicas[*number]))
+    }
+
     /// What is under way, if the open batch has entries of one leader only. With several groups, waiting costs more than it saves.
     pub(super) fn under_way<D: Disk>(&self, log: &Log<D>) -> Option<UnderWay> {
         let mut writers = self.writing.iter().rev().take_while(|(batch, _)| *batch == log.building());

@@ -8,6 +8,8 @@ use raft::Time;
 const BYTES_MAX: usize = 64 << 10;
 /// A batch waits no longer for earlier ones, because a distant quorum would add its round trip once more.
 const BEHIND_TIME_MAX: Duration = Duration::from_millis(2);
+/// A batch for which nothing waits stays open for this long, so that the Commits of a transaction share the write of the next Prepares.
+const UNAWAITED_TIME_MAX: Duration = Duration::from_millis(10);
 /// Fewer connections are not waited for.
 const WRITERS_MIN: usize = 16;
 /// A batch waits no longer for connections.
@@ -60,6 +62,13 @@ impl Gathering {
         false
     }
 
+    /// The same for a batch for which nothing waits.
+    pub(super) fn defers(&mut self, now: Time, bytes: usize) -> bool {
+        let since = self.wait.map_or(now, |(since, _)| since);
+        self.wait = Some((since, since + UNAWAITED_TIME_MAX));
+        now < since + UNAWAITED_TIME_MAX && bytes < BYTES_MAX
+    }
+
     /// When the batch is written at the latest.
     pub(super) fn deadline(&self) -> Time {
         self.wait.map_or(Time::NEVER, |(_, until)| until)
@@ -97,6 +106,15 @@ mod tests {
         let gathering = &mut Gathering::default();
         let pipeline = UnderWay { gathered: 500, issued: 0, gathered_connections: 1, connections: 1 };
         assert!(!gathering.waits(Time(0), 50_000, Some(pipeline)) && !waits(gathering, 300, 1, 0));
+    }
+
+    #[test]
+    fn a_batch_for_which_nothing_waits_goes_with_the_next_entry_or_at_its_time() {
+        let gathering = &mut Gathering::default();
+        assert!(gathering.defers(Time(0), 100) && gathering.defers(Time(9000), 200));
+        assert_eq!(gathering.deadline(), Time(10_000));
+        assert!(!waits(gathering, 9500, 1, 4) && gathering.defers(Time(12_000), 100));
+        assert!(!gathering.defers(Time(22_000), 100));
     }
 
     #[test]

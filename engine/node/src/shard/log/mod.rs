@@ -103,6 +103,11 @@ impl<D: Disk> ShardLog<D> {
         self.batches.write_time(now, self.log.written_bytes())
     }
 
+    /// Keeps a batch open for which nothing waits. False: it has waited for long enough.
+    pub(super) fn defers_batch(&mut self, now: Time) -> bool {
+        self.gathering.defers(now, self.log.building_bytes())
+    }
+
     /// Writes the turn's batch. A small one may wait for more entries, by what is `under_way`.
     pub(super) fn end_turn(&mut self, now: Time, under_way: Option<UnderWay>) {
         if !self.gathering.waits(now, self.log.building_bytes(), under_way) {

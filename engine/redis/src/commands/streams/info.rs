@@ -42,7 +42,7 @@ fn describe(job: &mut Job<'_>) -> Result<(), Stop> {
         .subcommand(job.args[1])
         .filter(|sub| sub.work.is_some() && sub.takes(job.args.len()))
         .ok_or(SYNTAX)?;
-    let (at, args, room, now_ms) = (job.key_in(2)?, job.args, job.room, job.now_ms);
+    let (at, args, room, now_ms) = (job.key_in(2)?, job.args, job.room, job.now_ms());
     let (keys, out) = job.read()?;
     let info = Info { stream: Stream::find(keys, at)?.ok_or("ERR no such key")?, keys, room };
     match (sub.name, &args[3..]) {

@@ -79,7 +79,7 @@ fn summary(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn list(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (args, room, now_ms, mut options) = (job.args, job.room, job.now_ms, Options(&job.args[3..]));
+    let (args, room, now_ms, mut options) = (job.args, job.room, job.now_ms(), Options(&job.args[3..]));
     let least_ms = options.take("IDLE").map_or(Ok(0), |[ms]| integer(ms))?.max(0).unsigned_abs();
     let [first, last, most, name @ ..] = options.0 else { return Err(SYNTAX.into()) };
     Options(args.get(9..).unwrap_or_default()).end()?;
@@ -123,7 +123,7 @@ impl<'j> Claim<'j> {
     fn new(job: &Job<'j>) -> Result<Claim<'j>, Stop> {
         let invalid = || format!("ERR Invalid min-idle-time argument for {}", job.name.to_ascii_uppercase());
         let least_idle_ms = parse_integer(job.args[4]).ok_or_else(invalid)?.max(0).unsigned_abs();
-        let (consumer, now_ms) = (name(job.args[3])?, job.now_ms);
+        let (consumer, now_ms) = (name(job.args[3])?, job.now_ms());
         Ok(Claim {
             consumer,
             dialect: job.dialect(),
@@ -167,7 +167,7 @@ impl<'j> Claim<'j> {
 }
 
 fn claim_named(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (args, room, now_ms, mut claim) = (job.args, job.room, job.now_ms, Claim::new(job)?);
+    let (args, room, now_ms, mut claim) = (job.args, job.room, job.now_ms(), Claim::new(job)?);
     let ids: Vec<StreamId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
     let (mut options, mut forces, mut last_id) = (Options(&args[5 + ids.len()..]), false, StreamId::MIN);
     let mut wall_ms = None;

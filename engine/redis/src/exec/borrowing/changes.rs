@@ -1,4 +1,4 @@
-//! The changes of a transaction in one group. They are values and not calls, because calls would read the keys of other groups.
+//! The changes of a transaction in one group. They are values and not calls, because calls would read the keys of other groups, or a later time.
 //!
 //! Each is a [pack] of its number and its fields, in order.
 
@@ -106,6 +106,9 @@ impl<'a> Change<'a> {
 
     /// Makes a [`Change::Put`] or a [`Change::Patch`], in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of
     /// the values that came ahead.
+    ///
+    /// # Panics
+    /// If a patch does not fit its key. That stops the group, which would else lose a write.
     pub fn make(self, keys: &mut impl Lender, ahead_ms: u64, pieces: &BTreeMap<u32, u64>) {
         match self {
             Change::Put { db, key, value, source, parts } => {
@@ -126,11 +129,8 @@ impl<'a> Change<'a> {
             Change::Patch { db, key, value, parts } => {
                 runtime::mark!("borrowing.patched");
                 let patched = keys.locked_bytes(db, key).and_then(|old| patches::apply(old, value.bytes));
-                runtime::assert_in_tests!(patched.is_some(), "a locked key keeps its value");
-                if let Some(bytes) = patched {
-                    let value = Value { bytes: &bytes, ..value };
-                    Change::Put { db, key, value, source: KEPT, parts }.make(keys, ahead_ms, pieces);
-                }
+                let value = Value { bytes: &patched.expect("a locked key keeps its value"), ..value };
+                Change::Put { db, key, value, source: KEPT, parts }.make(keys, ahead_ms, pieces);
             }
             Change::Remove { .. }
             | Change::Event { .. }
@@ -144,6 +144,27 @@ impl<'a> Change<'a> {
 fn put_value(out: &mut Vec<u8>, value: Value<'_>) {
     put_numbers(out, [value.kind as u64, value.expires.map_or(0, u64::from)]);
     pack::put(out, value.bytes);
+}
+
+/// Appends the change of a value that keeps its id, as a patch if there is one.
+fn put_kept(out: &mut Vec<u8>, (db, key): KeyIn<'_>, value: Value<'_>, patch: Option<Vec<u8>>, parts: &[u8]) {
+    match &patch {
+        Some(bytes) => Change::Patch { db, key, value: Value { bytes, ..value }, parts }.put(out),
+        None => Change::Put { db, key, value, source: KEPT, parts }.put(out),
+    }
+}
+
+fn put_part(out: &mut Vec<u8>, (number, part): (u64, &[u8])) {
+    pulse::work(1 + part.len() as u64 / 64);
+    put_number(out, number);
+    pack::put(out, part);
+}
+
+/// A changed value of `keys` with its deadline by the wall clock. Its size raises `growth`.
+fn on_wall<'v>(keys: &impl Keyspace, value: Value<'v>, growth: &mut u64) -> Value<'v> {
+    pulse::work(4 + value.bytes.len() as u64 / 64);
+    *growth = Size::of(value).all.max(*growth);
+    Value { expires: value.expires.and_then(|at| NonZeroU64::new(keys.to_wall_ms(at.get()).max(1))), ..value }
 }
 
 fn take_value<'a>(pack: &mut Pack<'a>) -> Option<Value<'a>> {
@@ -187,15 +208,41 @@ impl Changes {
     fn add_kept(
         &mut self,
         group: GroupId,
-        (db, key): KeyIn<'_>,
+        at: KeyIn<'_>,
         value: Value<'_>,
         patch: Option<Vec<u8>>,
         parts: &[u8],
     ) {
-        match &patch {
-            Some(bytes) => self.add(group, Change::Patch { db, key, value: Value { bytes, ..value }, parts }),
-            None => self.add(group, Change::Put { db, key, value, source: KEPT, parts }),
+        put_kept(self.by_group.entry(group).or_default(), at, value, patch, parts);
+    }
+
+    /// The growth and the changes of a rehearsal on a group's own keys at a time. None of its commands has used two keys.
+    pub(super) fn of_own_keys(
+        keys: &impl Keyspace,
+        time_ms: u64,
+        rehearsal: &Rehearsal<'_>,
+    ) -> (u64, Vec<u8>) {
+        let (mut growth, mut out, mut parts) = (0, Vec::new(), Vec::new());
+        for (db, _, key, value) in rehearsal.changed_keys() {
+            let Some(value) = value else {
+                Change::Remove { db, key }.put(&mut out);
+                continue;
+            };
+            let (value, id) = (on_wall(keys, value, &mut growth), value.extent().id);
+            let is_long = value.bytes.len() >= patches::VALUE_BYTES_MIN;
+            // No lock keeps a key that has expired already from being removed.
+            let old = (is_long || id != 0).then(|| keys.peek(db, key)).flatten();
+            let old = old.filter(|old| old.expires.is_none_or(|at| at.get() > time_ms));
+            parts.clear();
+            rehearsal.changed_parts(id).for_each(|part| put_part(&mut parts, part));
+            if id == 0 || old.is_some_and(|old| old.extent().id == id) {
+                let patch = old.filter(|_| is_long).and_then(|old| patches::between(old.bytes, value.bytes));
+                put_kept(&mut out, (db, key), value, patch, &parts);
+            } else {
+                Change::Put { db, key, value, source: NEW, parts: &parts }.put(&mut out);
+            }
         }
+        (growth, out)
     }
 
     /// Adds the changed keys of a rehearsal on `borrowed`, and its events.
@@ -203,14 +250,11 @@ impl Changes {
         let loans = borrowed.loans.borrow();
         for (db, base, key, value) in rehearsal.changed_keys() {
             let group = borrowed.group_of(key);
-            let Some(mut value) = value else {
+            let Some(value) = value else {
                 self.add(group, Change::Remove { db, key });
                 continue;
             };
-            pulse::work(4 + value.bytes.len() as u64 / 64);
-            self.growth = self.growth.max(Size::of(value).all);
-            value.expires =
-                value.expires.and_then(|at| NonZeroU64::new(borrowed.to_wall_ms(at.get()).max(1)));
+            let value = on_wall(borrowed, value, &mut self.growth);
             let (id, mut parts) = (value.extent().id, Vec::new());
             let patch_to = |bytes: &[u8]| {
                 (bytes.len() >= patches::VALUE_BYTES_MIN && borrowed.level >= PATCHES.needs).then_some(())?;
@@ -222,11 +266,7 @@ impl Changes {
                 self.add_kept(group, (db, key), value, patch_to(value.bytes), &[]);
                 continue;
             }
-            let mut add_part = |(number, part): (u64, &[u8])| {
-                pulse::work(1 + part.len() as u64 / 64);
-                put_number(&mut parts, number);
-                pack::put(&mut parts, part);
-            };
+            let mut add_part = |part| put_part(&mut parts, part);
             let (source, own_id) = match loans.place_of(id).map(|place| &loans.large[place]) {
                 None => (NEW, 1),
                 Some(large) if id >> PLACE_BITS == 0 && (base, key) == (Some(large.key.0), large.key.1) => {

@@ -220,7 +220,7 @@ impl<'a> Loans<'a> {
                 let joined = self.skips.entry(attempt).or_insert_with(|| loan.to_vec());
                 joined.iter_mut().zip(loan).for_each(|(all, one)| *all |= one);
             }
-            Need::Answer { .. } => return None,
+            Need::Answer { .. } | Need::Run { .. } => return None,
         }
         Some(())
     }

@@ -6,6 +6,7 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `sending.rs` | the commands that go to their groups instead |
 //! | `needs.rs` | what the node asks for, and how a group lends it |
 //! | `loans.rs`, `ranges.rs` | what the node has borrowed |
 //! | `borrowed.rs` | the same as a key space, and its misses |
@@ -20,9 +21,11 @@ mod needs;
 mod passes;
 mod patches;
 mod ranges;
+mod sending;
 
 pub use borrowed::{Borrowed, Fetch};
 pub use changes::{Change, Changes, Copied};
 pub use loans::{Arena, Clocks};
 pub use needs::{Lender, Need, Needs, Window, copy_loan, for_each_loan, lend, look_at_loans};
 pub use passes::{AtMiss, Pass, Settled};
+pub use sending::Sending;

@@ -50,6 +50,8 @@ pub enum Need<'a> {
     Skips { attempt: &'a [u8] },
     /// The answer to a query, or nothing if it exceeds `bytes_max`. The coordinator knows the query by its `place`.
     Answer { place: usize, bytes_max: usize, query: &'a [u8] },
+    /// The result of a pack of commands, which the group rehearses. Needs feature level 4.
+    Run { commands: &'a [u8] },
 }
 
 impl<'a> Need<'a> {
@@ -65,6 +67,7 @@ impl<'a> Need<'a> {
             Need::Scripts { name } => ([6, 0, 0, 0], name),
             Need::Skips { attempt } => ([7, 0, 0, 0], attempt),
             Need::Answer { place, bytes_max, query } => ([8, place as u64, 0, bytes_max as u64], query),
+            Need::Run { commands } => ([10, 0, 0, 0], commands),
         };
         put_numbers(out, numbers);
         pack::put(out, bytes);
@@ -86,6 +89,7 @@ impl<'a> Need<'a> {
             7 => Need::Skips { attempt: string },
             8 => Need::Answer { place: first.try_into().ok()?, bytes_max: bytes, query: string },
             9 => Need::Usage { db: db?, key: string },
+            10 => Need::Run { commands: string },
             _ => return None,
         })
     }
@@ -221,7 +225,7 @@ pub fn lend(keys: &impl Lender, needs: &[u8], time_ms: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads the blocks that [`lend`] will read, for about `units_max`, and counts no use of a key. It leaves the queries to `look_at_query`.
+/// Reads the blocks that [`lend`] will read, for about `units_max`, and counts no use of a key. It leaves queries and commands to `look_at_query`.
 pub fn look_at_loans(keys: &impl Lender, needs: &[u8], units_max: u64, look_at_query: impl Fn(&[u8])) {
     let until = runtime::pulse::counted().saturating_add(units_max);
     let (mut needs, mut loans, mut value_bytes) = (Pack(needs), Vec::new(), 0);
@@ -238,6 +242,9 @@ pub fn look_at_loans(keys: &impl Lender, needs: &[u8], units_max: u64, look_at_q
             }
             Need::Parts { .. } | Need::Walk { .. } => lend_one(keys, need, 0, &mut loans),
             Need::Answer { query, .. } => look_at_query(query),
+            Need::Run { commands } => {
+                Pack(commands).take_while(|_| runtime::pulse::counted() < until).for_each(&look_at_query)
+            }
             _ => {}
         }
     }
@@ -301,6 +308,7 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
                 keys.queues().lend_skips(keys, &wait, out);
             }
         }
+        Need::Run { commands } => _ = super::sending::run(keys, commands, time_ms, out),
         Need::Answer { bytes_max, query, .. } => {
             keys.answer(query, time_ms, out);
             if out.len() > bytes_max {

@@ -66,7 +66,7 @@ pub struct Settled {
     pub tells_time: bool,
 }
 
-fn depth_of_call(call: &Call<'_>) -> Depth {
+pub(super) fn depth_of_call(call: &Call<'_>) -> Depth {
     match Registry::spec(call.number).map(|spec| spec.name) {
         Some("del" | "unlink" | "exists" | "type" | "ttl" | "pttl" | "keys" | "scan" | "randomkey") => {
             Depth::Outline
@@ -81,7 +81,7 @@ fn depth_of_call(call: &Call<'_>) -> Depth {
 }
 
 /// The depth of a command in a form of release 0.1. `None`: it has calls.
-fn depth_of(command: &Command<'_>) -> Option<Depth> {
+pub(super) fn depth_of(command: &Command<'_>) -> Option<Depth> {
     Some(match command {
         Command::Set { condition: Condition::Always, get: false, .. } | Command::MSet { .. } => Depth::Name,
         Command::Del { .. } | Command::Exists { .. } | Command::Type { .. } => Depth::Outline,

@@ -6,6 +6,7 @@
 pub(super) mod order;
 pub(super) mod regrouping;
 pub(super) mod sampling;
+mod sharing;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,11 +19,11 @@ use raft::{GroupId, Time};
 use redis::channels::Rank;
 use redis::notice::Tuning;
 use redis::{Broadcast, ClusterView, Limits, Ranges};
-use runtime::SocketId;
 
 use crate::clients::Clients;
 use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::connection::table::Connections;
+use crate::clients::front::Message;
 use crate::clients::shared::Shared;
 use crate::transactions::{Carrier, Company, Context, Item, Keys, Output};
 use node::moves::Driver;
@@ -33,45 +34,23 @@ use node::shard::front::{Host, StoreRequest};
 use node::shard::settings::ShardSettings;
 use node::transactions::{Coordinator, Outgoing, StepId, Transactions};
 use order::{Next, Order, reply_to};
+use sharing::{Connection, Gathering, Handed, REQUESTS_MAX, WRITING_SHARD, can_be_handed};
 
 /// The most bytes of a body that travels in its Prepare.
 const PIECE_BYTES: usize = 2 << 20;
-
-/// A transaction takes no further connection beyond this many requests.
-const REQUESTS_MAX: usize = 4096;
-
-/// The longest time for which a transaction of many connections waits for the one before. Each further one that runs doubles it,
-/// up to this factor: transactions with common keys take turns, so few large ones serve more than many small ones.
-const GATHERING_MAX: Duration = Duration::from_millis(40);
-const GATHERING_FACTOR_MAX: u32 = 16;
 
 /// How long a transaction waits for a lock before it lets go of its others, and how much longer for each one beside it.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 const LOCK_TIMEOUT_EACH: Duration = Duration::from_millis(20);
 
-/// The last transaction of many connections.
-#[derive(Default)]
-struct Gathering {
-    number: u32,
-    began: Time,
-    /// Its connections, but for some that have sent their next requests.
-    awaited: Vec<SocketId>,
-}
-
-impl Gathering {
-    /// Whether the next one may begin: this one has ended, or its clients have asked again. Begun at its replies, each transaction
-    /// would carry only half of the busy clients.
-    fn is_over(&mut self, now: Time, transactions: &Transactions, order: &Order) -> bool {
-        let open = transactions.of_clients().filter(|other| !other.has_answered.get());
-        let factor = 1 << open.skip(1).take(GATHERING_FACTOR_MAX.ilog2() as usize).count();
-        let Some(last) = transactions.link(self.number).filter(|_| now < self.began + GATHERING_MAX * factor)
-        else {
-            return true;
-        };
-        while last.has_answered.get() && self.awaited.pop_if(|socket| order.has_requests(*socket)).is_some() {
-        }
-        self.awaited.is_empty()
-    }
+/// The shared transaction that a connection's requests join.
+#[derive(Clone, Copy)]
+enum Joined {
+    /// This shard's own that may write.
+    Writes,
+    Queries,
+    /// That of the [`WRITING_SHARD`].
+    Handed,
 }
 
 /// The transactions of a shard.
@@ -85,6 +64,7 @@ pub(crate) struct CrossGroup {
     mover: Driver,
     /// One that may write, and one of queries.
     last_shared: [Gathering; 2],
+    handed: Handed,
     /// Requests for the next turn, which have their place in the order already.
     requests: Requests<'static>,
     /// The next turn has work.
@@ -114,6 +94,7 @@ impl CrossGroup {
             mover: Driver::default(),
             returning: BTreeMap::new(),
             last_shared: Default::default(),
+            handed: Handed::default(),
             requests: Vec::new(),
             has_more: false,
             wall_ms: 0,
@@ -122,20 +103,25 @@ impl CrossGroup {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.transactions.count()
+        self.transactions.count() + self.handed.len().min(1)
     }
 
-    /// Whether a transaction of its clients still holds locks.
+    /// Whether some requests could go on, or wait for the next shared transaction.
+    fn has_waiting(&self) -> bool {
+        !self.order.ready.is_empty() || self.handed.len() > 0
+    }
+
+    /// Whether a transaction of its clients still holds locks, or is still to begin.
     pub(crate) fn is_coordinating(&self) -> bool {
-        self.transactions.of_clients().next().is_some()
+        self.transactions.of_clients().next().is_some() || self.handed.len() > 0
     }
 
-    /// Begins a transaction for some requests, and returns its number.
-    fn carry(&mut self, items: Vec<Item>) -> u32 {
+    /// Begins a transaction for some requests.
+    fn carry(&mut self, items: Vec<Item>) {
         let timeout = LOCK_TIMEOUT + LOCK_TIMEOUT_EACH * u32::try_from(self.len()).unwrap_or(u32::MAX);
         self.transactions.start(self.wall_ms, Sponsor::Clients, |link| {
             Carrier::new(link, &self.context).carry(items, timeout)
-        })
+        });
     }
 
     /// Takes the moment of a backup.
@@ -240,38 +226,53 @@ impl Clients {
         self.cross_group.pace_mover(host);
         self.cross_group.wall_ms = host.unix_ms().unwrap_or(self.cross_group.wall_ms);
         self.run_transactions(host, 0);
-        if !self.cross_group.order.ready.is_empty() {
+        if self.cross_group.has_waiting() {
             let first = self.cross_group.transactions.next_number();
-            self.advance_backlogs();
+            self.advance_backlogs(host);
             self.run_transactions(host, first);
         }
         self.cross_group.has_more |= !self.cross_group.requests.is_empty();
         self.cross_group.has_more |= self.cross_group.pace_mover(host);
     }
 
-    fn advance_backlogs(&mut self) {
-        let (now, deadline, level) = (self.connections.now, self.connections.deadline(), self.view.level());
-        let CrossGroup { context, transactions, last_shared, memory_bytes, order, .. } =
-            &mut self.cross_group;
-        let limits = Limits::of_node(
-            budget::reply_bytes_max(*memory_bytes, level),
-            *memory_bytes,
-            self.directory.placement.shards,
-        );
-        context.tuning.set(Tuning {
-            settings: self.view.setup().settings,
-            level,
-            limits,
-            ..Tuning::default()
-        });
-        let may_begin = last_shared.each_mut().map(|last| last.is_over(now, transactions, order));
-        let (mut shared, mut waiting) = ([Vec::new(), Vec::new()], Vec::new());
+    /// Gives the transactions this shard's present settings and limits.
+    fn tune_transactions(&self) {
+        let (level, memory_bytes) = (self.view.level(), self.cross_group.memory_bytes);
+        let reply_bytes = budget::reply_bytes_max(memory_bytes, level);
+        let limits = Limits::of_node(reply_bytes, memory_bytes, self.directory.placement.shards);
+        let settings = self.view.setup().settings;
+        self.cross_group.context.tuning.set(Tuning { settings, level, limits, ..Tuning::default() });
+    }
+
+    fn advance_backlogs(&mut self, host: &mut Host<'_>) {
+        self.tune_transactions();
+        let (now, deadline) = (self.connections.now, self.connections.deadline());
+        let CrossGroup { context, transactions, last_shared, order, handed, .. } = &mut self.cross_group;
+        let is_back = |connection: Connection| match connection {
+            (None, socket) => order.has_requests(socket),
+            _ => handed.has(connection),
+        };
+        let begins = last_shared.each_mut().map(|last| last.next_begin(transactions, is_back));
+        // A client that caches keys needs its replies behind the Commits, and only its own shard knows that.
+        let hands = self.shard != WRITING_SHARD && !context.has_caches.get();
+        let joined = |items: &[Item]| match items.iter().all(Item::is_query) {
+            true => Joined::Queries,
+            false if hands && can_be_handed(items) => Joined::Handed,
+            false => Joined::Writes,
+        };
+        let (mut shared, mut waiting) = (<[Vec<Item>; 3]>::default(), Vec::new());
+        // Half of a transaction is kept for this shard's own connections, and half for those of the others.
+        let writes_begin = now >= begins[Joined::Writes as usize];
+        if writes_begin {
+            handed.move_into(&mut shared[Joined::Writes as usize], REQUESTS_MAX / 2, deadline);
+        }
         for socket in std::mem::take(&mut self.cross_group.order.ready) {
             if !self.replan(socket) {
                 continue;
             }
-            let has_room = |is_query| {
-                may_begin[usize::from(is_query)] && shared[usize::from(is_query)].len() < REQUESTS_MAX
+            let has_room = |items: &[Item]| match joined(items) {
+                Joined::Handed => true,
+                own => now >= begins[own as usize] && shared[own as usize].len() < REQUESTS_MAX,
             };
             let Some(next) =
                 self.cross_group.order.next(socket, (now, deadline), &self.view.ranges, has_room)
@@ -290,20 +291,36 @@ impl Clients {
                 }),
                 Next::Late(items) => (items.into_iter().filter(|item| item.to.is_awaited()))
                     .for_each(|item| self.on_ordered_answer(item.to, Outcome::Refused, Cow::default())),
-                Next::Carried(items, Company::Any) => {
-                    shared[usize::from(items.iter().all(Item::is_query))].extend(items)
-                }
-                Next::Carried(items, _) => _ = self.cross_group.carry(items),
+                Next::Carried(items, Company::Any) => shared[joined(&items) as usize].extend(items),
+                Next::Carried(items, _) => self.cross_group.carry(items),
             }
         }
         self.cross_group.has_more |= !self.cross_group.order.ready.is_empty();
         self.cross_group.order.ready.splice(..0, waiting);
-        for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
-            let mut awaited: Vec<_> = items.iter().map(|item| item.to.socket).collect();
-            awaited.dedup();
-            let number = self.cross_group.carry(items);
-            self.cross_group.last_shared[kind] = Gathering { number, began: now, awaited };
+        let [mut writes, queries, mut handed] = shared;
+        if writes_begin {
+            self.cross_group.handed.move_into(&mut writes, REQUESTS_MAX, deadline);
         }
+        for (kind, items) in [writes, queries].into_iter().enumerate().filter(|(_, items)| !items.is_empty())
+        {
+            self.cross_group.last_shared[kind] =
+                Gathering::new(self.cross_group.transactions.next_number(), now, &items);
+            self.cross_group.carry(items);
+        }
+        if !handed.is_empty() {
+            runtime::mark!("pipeline.handed");
+            handed.iter_mut().for_each(|item| item.to.origin = Some(self.shard));
+            host.send(WRITING_SHARD, Message::Handed(handed));
+        }
+        if self.cross_group.has_waiting() {
+            begins.into_iter().filter(|begin| *begin > now).for_each(|begin| host.wake_by(begin));
+        }
+    }
+
+    /// Takes requests that another shard has handed over.
+    pub(crate) fn take_handed(&mut self, items: Vec<Item>) {
+        self.has_groups = true;
+        self.cross_group.handed.add(items);
     }
 
     /// Runs the transactions that are due, from a number on, and carries out their outputs.
@@ -319,12 +336,26 @@ impl Clients {
         for Outgoing { id, kind, version, bytes } in cross_group.transactions.coordinator.take_outgoing() {
             cross_group.send((id.group, kind, version), id.reply_to(), self.connections.deadline(), bytes);
         }
-        cross_group
-            .context
-            .outputs
-            .take()
-            .into_iter()
-            .for_each(|output| self.carry_out_for_transaction(host, output));
+        for last in &mut cross_group.last_shared {
+            last.follow(self.connections.now, &cross_group.transactions);
+        }
+        let outputs = cross_group.context.outputs.take();
+        self.carry_out_for_transactions(host, outputs);
+    }
+
+    /// Carries out the outputs of transactions. Those for the requests of other shards go there.
+    pub(crate) fn carry_out_for_transactions(&mut self, host: &mut Host<'_>, outputs: Vec<Output>) {
+        let mut of_others = BTreeMap::<u16, Vec<Output>>::new();
+        for mut output in outputs {
+            if let Output::Answer(_, Outcome::Done, _) = output {
+                self.cross_group.context.patient_until.set(self.connections.deadline());
+            }
+            match output.ticket_mut().and_then(|to| to.origin.take()) {
+                Some(shard) => of_others.entry(shard).or_default().push(output),
+                None => self.carry_out_for_transaction(host, output),
+            }
+        }
+        of_others.into_iter().for_each(|(shard, outputs)| host.send(shard, Message::Carried(outputs)));
     }
 
     fn carry_out_for_transaction(&mut self, host: &mut Host<'_>, output: Output) {
@@ -340,9 +371,6 @@ impl Clients {
             }
             Output::Answer(to, outcome, bytes) => {
                 metrics.transaction_requests_total.add(1);
-                if outcome == Outcome::Done {
-                    self.cross_group.context.patient_until.set(deadline);
-                }
                 self.on_ordered_answer(to, outcome, Cow::Owned(bytes));
             }
             Output::Back(item) => {

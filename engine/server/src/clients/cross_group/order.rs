@@ -257,7 +257,7 @@ impl Order {
         socket: SocketId,
         (now, deadline): (Time, Time),
         ranges: &Ranges,
-        has_room: impl Fn(bool) -> bool,
+        has_room: impl Fn(&[Item]) -> bool,
     ) -> Option<Next> {
         let sequence = self.sequences.get_mut(&socket).expect("a ready sequence has a backlog");
         let late = sequence.backlog.iter().take_while(|item| sequence.is_late(item, now)).count();
@@ -287,7 +287,7 @@ impl Order {
             return None;
         } else if company == Company::NoTransaction {
             Next::Plain(sequence.backlog.drain(..count).collect())
-        } else if company < Company::Any || has_room(sequence.backlog.range(..count).all(Item::is_query)) {
+        } else if company < Company::Any || has_room(&sequence.backlog.make_contiguous()[..count]) {
             Next::Carried(sequence.backlog.drain(..count).collect(), company)
         } else {
             sequence.is_gathering = true;

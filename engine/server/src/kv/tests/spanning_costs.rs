@@ -8,6 +8,7 @@ use runtime::pulse;
 
 use super::fixture::FakeCluster;
 use super::spanning::Mishap;
+use crate::transactions::passes::WAITING_PASSES_MAX;
 
 fn groups(count: u16) -> FakeCluster {
     FakeCluster::spanning(count).at_level(4)
@@ -38,6 +39,18 @@ fn a_chain_of_keys_costs_no_more_for_each_key_when_it_is_ten_times_as_long() {
         units
     });
     assert!(long < 12 * short, "{short} {long}");
+}
+
+#[test]
+fn a_script_goes_on_guessing_while_many_others_wait() {
+    let [alone, crowded] = [0, WAITING_PASSES_MAX].map(|others| {
+        let mut cluster = chain(600);
+        let _others = vec![cluster.transactions.as_ref().unwrap().1.waiting_passes.clone(); others];
+        let (reply, units) = measured(&mut cluster, CUT_CHAIN);
+        assert_eq!(reply, ":600\r\n");
+        units
+    });
+    assert!(crowded > 2 * alone, "{alone} {crowded}");
 }
 
 #[test]
@@ -183,6 +196,44 @@ fn a_small_change_of_a_long_value_is_a_short_entry() {
     older.logged_bytes = 0;
     older.eval(scripts[0]);
     assert!(older.logged_bytes > 1_000_000, "nodes of level 3 know no patch");
+}
+
+#[test]
+fn commands_within_their_groups_take_one_lock_each_and_log_what_they_change() {
+    let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(4), groups(2));
+    let fill = "for n = 1, 20000 do redis.call('zadd', 'a', n, 'm' .. n) redis.call('hset', 'b', n, n) end \
+        redis.call('pexpire', 'b', 100000)";
+    assert_eq!(one.eval(fill), many.eval(fill));
+    let calls =
+        "ZINCRBY a 5 m7; ZRANK a m15000; ZPOPMAX a; HINCRBY b 77 1; HDEL b 78; INCR b; RPUSH c x; DEL c";
+    for line in format!("MULTI; {calls}; EXEC").split("; ") {
+        (many.steps, many.logged_bytes) = (0, 0);
+        assert_eq!(one.line(line), many.line(line), "{line}");
+    }
+    assert_eq!(many.steps, 6, "each group gets a Lock, a Prepare and a Commit");
+    assert!(many.logged_bytes < 30_000, "{}", many.logged_bytes);
+    let long = format!(
+        "MULTI; DEL a; HINCRBY b 1 1; SADD a {}; EXEC",
+        Vec::from_iter((0..3000).map(|n| format!("m{n}"))).join(" ")
+    );
+    for line in
+        format!("ZRANGE a 0 -1 WITHSCORES; {long}; SCARD a; SISMEMBER a m2999; HGETALL b; PTTL b; DBSIZE")
+            .split("; ")
+    {
+        assert_eq!(one.line(line), many.line(line), "{line}");
+    }
+}
+
+#[test]
+fn commands_borrow_after_all_if_a_key_expires_between_the_times_of_their_groups() {
+    let replies = BTreeSet::from_iter((1..60).map(|left_ms| {
+        let mut cluster = groups(2);
+        cluster.line(&format!("MSETEX 2 a 5 b 5 PX {left_ms}"));
+        (cluster.round_trip, cluster.mishap) = (Duration::from_millis(10), Some(Mishap::RemovalBeforeCommit));
+        let [.., reply] = ["MULTI", "INCR a", "INCR b", "EXEC"].map(|line| cluster.line(line));
+        reply
+    }));
+    assert!(replies.iter().eq(["*2\r\n:1\r\n:1\r\n", "*2\r\n:6\r\n:6\r\n"]), "{replies:?}");
 }
 
 #[test]

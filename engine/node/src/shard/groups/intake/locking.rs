@@ -142,8 +142,13 @@ impl<D: Disk> Intake<'_, D> {
         }
         let replica = &mut self.groups[number];
         let note = |locks: &dyn Locks| locks.note_led(body.foreign().unwrap_or_default());
-        let LedStep { growth, changes_range } = replica.machine().with_locks(note).unwrap_or_default();
+        let LedStep { growth, changes_range, can_wait } =
+            replica.machine().with_locks(note).unwrap_or_default();
         replica.add_growth(growth);
+        // The reply to a client that caches keys waits for the invalidations.
+        if can_wait && !self.turn.directory.has_tracking_clients() {
+            replica.let_last_entry_wait();
+        }
         if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
             replica.as_leader().set_locks(LockTable::Closed);
             replica.parked().wake();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use net::steps::{Step, StepAction};
 use raft::{EntryId, EntryKind, EntrySpec, Index, ProposeError, Raft, ReadId, Time};
 use raftlog::Log;
 use runtime::Disk;
@@ -11,7 +12,7 @@ use super::reads::{Confirmation, Position};
 use super::waiters::Waiter;
 use super::{Replica, record_bytes_max};
 use crate::app::{Cost, Intake, Matter, Verdict};
-use crate::request::{Class, Encode, Kind, Offer, ReplyTo, RequestHead, encoded};
+use crate::request::{Class, Encode, Kind, Lane, Offer, ReplyTo, RequestHead, encoded};
 
 /// Longer commands are never taken for no-ops.
 const NO_OP_BYTES_MAX: usize = 256;
@@ -39,6 +40,28 @@ pub(crate) enum Led {
 pub(crate) enum Writes {
     Logged,
     NoOps,
+}
+
+/// The least proof of leadership that a read needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Needed {
+    Nothing,
+    Witness,
+    Round,
+}
+
+impl Needed {
+    /// A shared Lock needs none, because its Release proves it. Any other Lock needs one, or a group without a quorum would let
+    /// the other groups prepare, and their keys would stay locked.
+    #[cold]
+    fn by_step(step: &dyn Encode) -> Needed {
+        match step.foreign().and_then(Step::decode).map(|step| step.action) {
+            Some(StepAction::Lock { claim, .. }) if claim.is_shared => Needed::Nothing,
+            Some(StepAction::Release { .. }) if runtime::mutant!("locks.release_unproven") => Needed::Nothing,
+            Some(StepAction::Lock { .. } | StepAction::Release { .. }) => Needed::Witness,
+            _ => Needed::Round,
+        }
+    }
 }
 
 /// The proof of leadership for reads that are led together. All of them have arrived before the first asks for it.
@@ -219,6 +242,24 @@ impl Replica {
         Led::All
     }
 
+    /// Notes that no client waits for the entry that was led last.
+    pub(crate) fn let_last_entry_wait(&mut self) {
+        let ((after, end), last) = (self.unawaited, self.raft.last());
+        self.unawaited = (if end.next() == last { after } else { last.previous() }, last);
+    }
+
+    /// Whether nothing waits for the entries behind `issued`, so that they need not be written yet.
+    #[inline]
+    pub(crate) fn can_entries_wait(&self, issued: impl FnOnce() -> Index) -> bool {
+        let (after, end) = self.unawaited;
+        end == self.raft.last()
+            && self.raft.is_leader()
+            && (after..end).contains(&issued())
+            && self.reads.is_empty()
+            && self.replicas_waiters.is_empty()
+            && !self.is_log_awaited()
+    }
+
     /// Queues a read or a no-op that has arrived behind the entry `at`. `None`: the replica does not lead.
     #[inline]
     fn queue_read(
@@ -229,9 +270,14 @@ impl Replica {
         (head, body): Offer<'_>,
     ) -> Option<()> {
         let Replica { raft, reads, machine, waiters, .. } = self;
+        let needed = if head.reply_to.lane() == Lane::Step { Needed::by_step(body) } else { Needed::Witness };
         let confirmation = match head.reply_to.witness() {
             _ if proof.is_leased => Confirmation::Lease(proof.id(raft, now)?),
-            Some(node) if raft.is_quorum_with(node) || runtime::mutant!("read.witness_is_quorum") => {
+            _ if needed == Needed::Nothing && raft.is_leader() => Confirmation::Witness,
+            Some(node)
+                if needed == Needed::Witness
+                    && (raft.is_quorum_with(node) || runtime::mutant!("read.witness_is_quorum")) =>
+            {
                 Confirmation::Witness
             }
             _ => Confirmation::Round(proof.id(raft, now)?),

@@ -111,6 +111,8 @@ pub(crate) struct Replica {
     growth: Growth,
     /// Batches in a row that looked like no-ops while entries were not applied.
     no_op_streak: u8,
+    /// No client waits for the entries behind the first of these indexes, up to the second.
+    unawaited: (Index, Index),
     /// As a leader it returns logged bundles until its `progress` reaches this, since a request has missed a block.
     returns_bundles_until: u64,
 
@@ -222,6 +224,7 @@ impl Replica {
             attempts: task::NextAttempts::default(),
             replicas_waiters: Vec::new(),
             no_op_streak: 0,
+            unawaited: (Index::ZERO, Index::ZERO),
             returns_bundles_until: 0,
             unflushed: Unflushed::default(),
             damaged_to: Index::ZERO,

@@ -6,7 +6,7 @@ use super::{Cause, Hop, Router, Target};
 use crate::base::wire::Forwarder;
 use crate::request::control::{Control, Inquiry, fence_in_answer};
 use crate::request::feed::Outcomes;
-use crate::request::{Kind, Lane, Offer, Outcome, RequestHead, Routing, Unanswered, origin};
+use crate::request::{Kind, Offer, Outcome, RequestHead, Routing, Unanswered, origin};
 use crate::shard::answers::Answers;
 use crate::shard::peers::{Answered, Peers};
 use crate::shard::turn::Turn;
@@ -140,10 +140,9 @@ fn ask(peers: &mut Peers, target: Target, head: RequestHead, request: Control) -
 #[inline]
 fn routing_of(head: &RequestHead, target: Target, awaited: u16, standing: Standing) -> Routing {
     let lane = head.reply_to.lane();
-    let is_plain_read = head.kind == Kind::Read && lane != Lane::Step;
     let forwarder = match target.term {
         Some(_) if target.is_guest => Forwarder::Guest,
-        Some(_) if is_plain_read && standing == Standing::Normal => Forwarder::Witness,
+        Some(_) if head.kind == Kind::Read && standing == Standing::Normal => Forwarder::Witness,
         _ => Forwarder::Replica,
     };
     Routing { lane, forwarder, class: head.reply_to.class(), ..Routing::new(target.term, awaited) }
@@ -157,7 +156,7 @@ mod tests {
     use crate::request::ReplyTo;
 
     #[test]
-    fn only_a_sound_replica_is_a_witness_and_only_for_a_plain_read() {
+    fn only_a_sound_replica_is_a_witness_and_only_for_a_read() {
         let is_witness = |kind, is_guest, standing| {
             let (head, term) = (RequestHead::new(GroupId(1), kind, ReplyTo::Nobody, Time(0)), Some(Term(3)));
             routing_of(&head, Target { node: NodeId(2), term, is_guest }, 0, standing).forwarder

@@ -50,7 +50,7 @@ fn show(args: &[&[u8]]) -> String {
 
 fn cluster(level: u16, groups: u16) -> FakeCluster {
     match level >= 3 && groups > 1 {
-        true => FakeCluster::spanning(groups),
+        true => FakeCluster::spanning(groups).at_level(level),
         false => FakeCluster::new(groups, Redirect::Proxy).at_level(level),
     }
 }
@@ -138,6 +138,11 @@ fn random_commands_answer_as_redis_does_with_many_groups() {
 #[test]
 fn random_commands_over_sixteen_groups_answer_as_redis_8_does() {
     compare_random_commands(3, 16, false, 6..10);
+}
+
+#[test]
+fn random_commands_that_are_sent_to_their_groups_answer_as_redis_8_does() {
+    compare_random_commands(4, 16, false, 10..14);
 }
 
 #[test]

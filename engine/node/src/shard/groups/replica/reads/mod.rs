@@ -81,6 +81,7 @@ struct Line {
 pub(crate) enum Confirmation {
     Round(ReadId),
     Lease(ReadId),
+    /// It is proven at its arrival, or needs no proof.
     Witness,
 }
 
