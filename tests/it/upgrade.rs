@@ -88,6 +88,41 @@ fn a_cluster_of_the_third_release_is_updated_and_goes_back_with_splits_and_cross
     update(THIRD, Some(1));
 }
 
+#[test]
+fn a_cluster_of_the_third_release_is_updated_while_slots_move_beside_transactions() {
+    const KEYS: i64 = 400;
+    let Some(old) = THIRD.server() else { return };
+    let args = ["--transfer-mib-per-second", "1"].map(String::from).into();
+    let mut cluster = start_old(&Options { shards: 2, groups: Some(1), args, ..Options::default() }, &old);
+    cluster.command("SET begun 1 EX 1000", SOON).unwrap();
+    regroup(&cluster, "split 1");
+    let fill = format!("for n = 1, {KEYS} do redis.call('set', 'moved:' .. n, ('x'):rep(20000) .. n) end");
+    cluster.client(1).unwrap().call(&[b"EVAL", fill.as_bytes(), b"0"]).unwrap();
+    let is_moving = |cluster: &Cluster, id| status(cluster, id)["table"]["move"].is_object();
+    let (new, mut rng) = (find_ringraft().unwrap(), fastrand::Rng::with_seed(seed()));
+    Load::during(&[1, 2, 3].map(|id| cluster.address(id)), seed(), |load| {
+        for id in 1..=3 {
+            let has_a_move = poll::until(Instant::now() + SOON, || {
+                is_moving(&cluster, id) || {
+                    ringraft(&cluster, &[id], &["group", "split", &listed(&cluster)[0].0.to_string()]);
+                    false
+                }
+            });
+            assert!(has_a_move, "{}", status(&cluster, id));
+            load.await_requests(100);
+            replace(&mut cluster, id, &new, &mut rng);
+            wait_serves(&cluster, &[1, 2, 3], ALL_SERVE, &format!("node {id} was updated"));
+        }
+        raise_to(&cluster, NEWEST);
+        load.await_requests(100);
+    });
+    assert!(poll::until(Instant::now() + START, || !is_moving(&cluster, 1)), "{}", status(&cluster, 1));
+    assert!(listed(&cluster).len() > 2);
+    let count = "local n = 0 while redis.call('get', 'moved:' .. n + 1) == ('x'):rep(20000) .. n + 1 do n = n + 1 end return n";
+    let found = cluster.client(2).unwrap().call(&[b"EVAL", count.as_bytes(), b"0"]).unwrap();
+    assert_eq!(found, Value::Integer(KEYS));
+}
+
 /// Updates a cluster of `release` while clients use what that release has, and judges their histories.
 fn update(release: Release, groups: Option<u32>) {
     let Some(old) = release.server() else { return };
