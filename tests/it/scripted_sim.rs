@@ -633,6 +633,16 @@ fn a_leader_without_a_quorum_proves_no_read() {
 }
 
 #[test]
+fn a_late_release_holds_up_no_other_connection() {
+    on_many_seeds(race_scripts::a_late_release_holds_up_no_other_connection);
+}
+
+#[test]
+fn a_cache_delays_no_blind_write() {
+    on_many_seeds(race_scripts::a_cache_delays_no_blind_write);
+}
+
+#[test]
 fn time_never_goes_back_between_groups() {
     on_many_seeds(race_scripts::time_never_goes_back_between_groups);
 }

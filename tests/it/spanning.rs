@@ -138,7 +138,7 @@ fn a_key_that_a_transaction_creates_and_removes_breaks_a_watch() {
 
 #[test]
 fn blind_writes_of_the_same_keys_at_all_shards_of_a_node_do_not_abort_each_other() {
-    let cluster = start(Options { nodes: 1, groups: Some(8), shards: 4, ..Options::default() });
+    let cluster = start(Options { nodes: 1, groups: Some(8), shards: 4, pages: true, ..Options::default() });
     let keys = Vec::from_iter((0..16).map(|number| format!("key{number}")));
     let pipeline = Vec::from_iter(keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), b"x"]));
     let write = |address| {

@@ -117,6 +117,45 @@ pub fn a_leader_without_a_quorum_proves_no_read(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A Release is late in one group. A read of other groups that shares its transaction is answered meanwhile.
+pub fn a_late_release_holds_up_no_other_connection(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    reset(&mut script);
+    script.lead_group(GroupId(1), 0);
+    script.pass(50 * MS);
+    slow(&mut script, &[(1, 0, 60 * MS)]);
+    // The reads behind a first one gather for the next transaction.
+    ["MGET b c", "MGET c d"].into_iter().for_each(|line| script.send_aside(0, line));
+    script.send(0, &split("MGET b d"));
+    script.pass(55 * MS);
+    slow(&mut script, &[(0, 1, 700 * MS)]);
+    script.pass(550 * MS);
+    script.claim(script.has_reply(), "a read waits for a group that it does not need");
+    script.heal();
+    script.end();
+}
+
+/// The replies of a shard with a tracking client follow the Commits, which therefore do not wait for another entry.
+pub fn a_cache_delays_no_blind_write(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    reset(&mut script);
+    script.send(0, &split("CLIENT TRACKING ON"));
+    let [blind_us, counting_us] = ["MSET c 1 d 1", COUNT].map(|line| {
+        let times_us = (0..20).map(|_| {
+            let began_us = script.now_us();
+            script.send_more(1, &split(line));
+            script.now_us() - began_us
+        });
+        // Each call waits for the command before.
+        times_us.skip(1).min().unwrap_or(0)
+    });
+    script.claim(
+        blind_us < counting_us + 5 * MS,
+        &format!("an MSET takes {blind_us} us, and a script {counting_us}"),
+    );
+    script.end();
+}
+
 /// A client is told the truth, when the leaders recover its transaction while its coordinator is late or cut off.
 pub fn a_recovery_agrees_with_the_coordinator(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);

@@ -141,6 +141,14 @@ pub fn send_commits(link: &Link, groups: &[GroupId]) {
     }
 }
 
+/// Keeps the Commits from waiting for the next write of their logs, by an entry without effect behind each.
+pub fn hasten_commits(link: &Link, groups: &[GroupId]) {
+    runtime::mutant!("commit.not_hastened" => return);
+    groups
+        .iter()
+        .for_each(|group| link.tell(*group, StepAction::Forget { is_recovery: false, forgotten: &[] }));
+}
+
 /// Has the commit forgotten once all groups have it. If one fails, its leader recovers the transaction.
 pub async fn await_commits(link: &Link) {
     for group in link.consent().await.unwrap_or_default().into_keys() {

@@ -241,6 +241,20 @@ impl Link {
         answers.values().find_map(trouble_of).map_or(Ok(answers), Err)
     }
 
+    /// The same, unless some of the `asked` groups have not answered by a time. Those then count as hindering.
+    async fn consent_by(
+        &self,
+        until: Time,
+        asked: impl Iterator<Item = GroupId>,
+    ) -> Result<Answers, Trouble> {
+        if !self.wait(until, |answer| trouble_of(answer).is_some()).await {
+            self.hindering
+                .replace(asked.filter(|group| !self.round.borrow().answers.contains_key(group)).collect());
+            return Err(Trouble::Slow);
+        }
+        self.consent().await
+    }
+
     /// Awaits something from within a call that cannot return meanwhile, by pausing the task. `None`: the task is being dropped.
     pub fn block_on<R>(&self, future: impl Future<Output = R>) -> Option<R> {
         let mut future = std::pin::pin!(future);
@@ -291,12 +305,8 @@ impl Link {
             self.ask(group, StepAction::Lock { grant, claim: Claim { is_shared, ..claim }, needs: &needs });
             asked.push((group, needs));
         }
-        if !self.wait(until, |answer| trouble_of(answer).is_some()).await {
-            let is_missing = |group: &GroupId| !self.round.borrow().answers.contains_key(group);
-            self.hindering.replace(asked.iter().map(|(group, _)| *group).filter(is_missing).collect());
-            return Err(Trouble::Slow);
-        }
-        let answers = self.consent().await?.into_iter().zip(asked);
+        let answers =
+            self.consent_by(until, asked.iter().map(|(group, _)| *group)).await?.into_iter().zip(asked);
         Ok(answers
             .map(|((group, answer), (_, needs))| Granted { group, needs, answer: answer.unwrap_or_default() })
             .collect())
@@ -304,11 +314,14 @@ impl Link {
 
     /// Gives the grants back, and so proves that all have held until now.
     pub async fn release(&self) -> Result<(), Trouble> {
-        self.grants
-            .take()
-            .into_iter()
-            .for_each(|(group, grant)| self.ask(group, StepAction::Release { grant }));
-        self.consent()
+        self.release_by(Time::NEVER).await
+    }
+
+    /// The same with a time limit. After [`Trouble::Slow`] the round goes on.
+    pub async fn release_by(&self, until: Time) -> Result<(), Trouble> {
+        let grants = self.grants.take();
+        grants.iter().for_each(|(&group, &grant)| self.ask(group, StepAction::Release { grant }));
+        self.consent_by(until, grants.into_keys())
             .await
             .map(drop)
             .or_else(|trouble| if runtime::mutant!("locks.reads_unproven") { Ok(()) } else { Err(trouble) })

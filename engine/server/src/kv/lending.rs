@@ -44,7 +44,7 @@ fn for_each_needed_key(needs: &[u8], name: &mut dyn FnMut(u8, &[u8])) {
             Need::Answer { query, .. } => {
                 first_key(query).into_iter().for_each(|first| name(first.db, first.key))
             }
-            Need::Run { commands } => Pack(commands)
+            Need::Run { commands, .. } => Pack(commands)
                 .take(TOUCHED_MAX)
                 .filter_map(first_key)
                 .for_each(|first| name(first.db, first.key)),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use net::resp::reply;
 use net::steps::Grant;
+use raft::Time;
 use redis::Command;
 use redis::cross_group::{
     Arena, Borrowed, Clocks, Copied, Need, Needs, Sending, Settled, Window, copy_loan, for_each_loan,
@@ -151,7 +152,10 @@ async fn query(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Res
         items.iter_mut().for_each(|item| item.is_timed = true);
         return Err(Trouble::Lost);
     }
-    link.release().await?;
+    // A leader without a quorum grants shared locks too, and must not hold up the connections that do not need it.
+    let is_shared =
+        lesser_company(items) == Some(Company::Connection) && !runtime::mutant!("pipeline.waits_for_release");
+    link.release_by(if is_shared { link.now() + patience } else { Time::NEVER }).await?;
     let ended = |reply: Vec<u8>| (if reply.is_empty() { Outcome::TooLong } else { Outcome::Done }, reply);
     answer(link, items, replies.into_iter().map(ended));
     Ok(())
@@ -199,6 +203,7 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
     // The Commits go first, so that the next requests of these clients meet no lock.
     commit::send_commits(link, &prepared);
     if shard.has_caches.get() {
+        commit::hasten_commits(link, &prepared);
         commit::await_commits(link).await;
     }
     published.into_iter().map(Output::Published).chain(run.calls).for_each(|output| shard.put(output));

@@ -50,8 +50,8 @@ pub enum Need<'a> {
     Skips { attempt: &'a [u8] },
     /// The answer to a query, or nothing if it exceeds `bytes_max`. The coordinator knows the query by its `place`.
     Answer { place: usize, bytes_max: usize, query: &'a [u8] },
-    /// The result of a pack of commands, which the group rehearses. Needs feature level 4.
-    Run { commands: &'a [u8] },
+    /// The result of a pack of commands, which the group rehearses, or nothing if it exceeds `bytes_max`. Needs feature level 4.
+    Run { bytes_max: usize, commands: &'a [u8] },
 }
 
 impl<'a> Need<'a> {
@@ -67,7 +67,7 @@ impl<'a> Need<'a> {
             Need::Scripts { name } => ([6, 0, 0, 0], name),
             Need::Skips { attempt } => ([7, 0, 0, 0], attempt),
             Need::Answer { place, bytes_max, query } => ([8, place as u64, 0, bytes_max as u64], query),
-            Need::Run { commands } => ([10, 0, 0, 0], commands),
+            Need::Run { bytes_max, commands } => ([10, 0, 0, bytes_max as u64], commands),
         };
         put_numbers(out, numbers);
         pack::put(out, bytes);
@@ -89,7 +89,7 @@ impl<'a> Need<'a> {
             7 => Need::Skips { attempt: string },
             8 => Need::Answer { place: first.try_into().ok()?, bytes_max: bytes, query: string },
             9 => Need::Usage { db: db?, key: string },
-            10 => Need::Run { commands: string },
+            10 => Need::Run { bytes_max: bytes, commands: string },
             _ => return None,
         })
     }
@@ -242,7 +242,7 @@ pub fn look_at_loans(keys: &impl Lender, needs: &[u8], units_max: u64, look_at_q
             }
             Need::Parts { .. } | Need::Walk { .. } => lend_one(keys, need, 0, &mut loans),
             Need::Answer { query, .. } => look_at_query(query),
-            Need::Run { commands } => {
+            Need::Run { commands, .. } => {
                 Pack(commands).take_while(|_| runtime::pulse::counted() < until).for_each(&look_at_query)
             }
             _ => {}
@@ -308,7 +308,9 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
                 keys.queues().lend_skips(keys, &wait, out);
             }
         }
-        Need::Run { commands } => _ = super::sending::run(keys, commands, time_ms, out),
+        Need::Run { bytes_max, commands } => {
+            _ = super::sending::run(keys, (commands, bytes_max), time_ms, out)
+        }
         Need::Answer { bytes_max, query, .. } => {
             keys.answer(query, time_ms, out);
             if out.len() > bytes_max {

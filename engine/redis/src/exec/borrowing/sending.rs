@@ -30,8 +30,9 @@ const SENT_COMMANDS: Feature = Feature { what: "commands that a transaction send
 /// Longer requests are not sent, since their values would travel three times.
 const REQUEST_BYTES_MAX: usize = STEP_BYTES / 2;
 
-/// A group gives up once its replies and changed values take more. Borrowing then shares the work out among several transactions.
-const RUN_BYTES_MAX: u64 = 8 << 20;
+/// What the replies and changed values may take in one group, and in all together. Borrowing shares more out among several transactions.
+const RUN_BYTES_MAX: usize = 8 << 20;
+const ALL_RUNS_BYTES_MAX: usize = 32 << 20;
 
 /// The commands of a transaction, on their way to their groups and back.
 #[derive(Default)]
@@ -100,7 +101,11 @@ impl Sending {
             }
         }
         sending.requests = calls;
-        by_group.iter().for_each(|(group, commands)| sending.needs.add(*group, Need::Run { commands }));
+        let all_bytes_max = ALL_RUNS_BYTES_MAX.min(tuning.limits.reply_bytes);
+        let bytes_max = RUN_BYTES_MAX.min(all_bytes_max.checked_div(by_group.len())?);
+        for (group, commands) in &by_group {
+            sending.needs.add(*group, Need::Run { bytes_max, commands });
+        }
         Some(sending)
     }
 
@@ -157,10 +162,15 @@ impl Sending {
     }
 }
 
-/// Rehearses a pack of commands at a leader, and appends their result. `None`: they meet a limit, and nothing is appended.
+/// Rehearses a pack of commands at a leader, and appends their result. `None`: they exceed `bytes_max` or another limit, and nothing is appended.
 ///
 /// The result is the time before which it holds, whether it has found a key expired, the growth, the changes, and each reply.
-pub(super) fn run(keys: &impl Lender, commands: &[u8], time_ms: u64, out: &mut Vec<u8>) -> Option<()> {
+pub(super) fn run(
+    keys: &impl Lender,
+    (commands, bytes_max): (&[u8], usize),
+    time_ms: u64,
+    out: &mut Vec<u8>,
+) -> Option<()> {
     runtime::mark!("sending.run");
     let (mut rehearsal, mut replies, mut reply) = (Rehearsal::new(keys, time_ms), Vec::new(), Vec::new());
     for command in Pack(commands) {
@@ -170,7 +180,7 @@ pub(super) fn run(keys: &impl Lender, commands: &[u8], time_ms: u64, out: &mut V
             command => execute(&mut rehearsal, &command, &mut reply),
         };
         let bytes = (replies.len() + reply.len()) as u64 + rehearsal.taken_bytes();
-        let fits = bytes <= RUN_BYTES_MAX.min(keys.limits().reply_bytes as u64) && !rehearsal.is_exhausted();
+        let fits = bytes <= bytes_max.min(keys.limits().reply_bytes) as u64 && !rehearsal.is_exhausted();
         (is_known && fits && refusal_in(&reply).is_none()).then(|| pack::put(&mut replies, &reply))?;
     }
     let (growth, changes) = Changes::of_own_keys(keys, time_ms, &rehearsal);

@@ -49,8 +49,8 @@ enum Joined {
     /// This shard's own that may write.
     Writes,
     Queries,
-    /// That of the [`WRITING_SHARD`].
-    Handed,
+    /// That of all shards, which the [`WRITING_SHARD`] carries.
+    Common,
 }
 
 /// The transactions of a shard.
@@ -62,8 +62,8 @@ pub(crate) struct CrossGroup {
     pub(crate) transactions: Transactions,
     context: Rc<Context>,
     mover: Driver,
-    /// One that may write, and one of queries.
-    last_shared: [Gathering; 2],
+    /// One for each [`Joined`].
+    last_shared: [Gathering; 3],
     handed: Handed,
     /// Requests for the next turn, which have their place in the order already.
     requests: Requests<'static>,
@@ -254,24 +254,25 @@ impl Clients {
         };
         let begins = last_shared.each_mut().map(|last| last.next_begin(transactions, is_back));
         // A client that caches keys needs its replies behind the Commits, and only its own shard knows that.
-        let hands = self.shard != WRITING_SHARD && !context.has_caches.get();
+        let hands = self.directory.placement.shards > 1 && !context.has_caches.get();
+        let carries_common = self.shard == WRITING_SHARD;
         let joined = |items: &[Item]| match items.iter().all(Item::is_query) {
             true => Joined::Queries,
-            false if hands && can_be_handed(items) => Joined::Handed,
+            false if hands && can_be_handed(items) => Joined::Common,
             false => Joined::Writes,
         };
         let (mut shared, mut waiting) = (<[Vec<Item>; 3]>::default(), Vec::new());
         // Half of a transaction is kept for this shard's own connections, and half for those of the others.
-        let writes_begin = now >= begins[Joined::Writes as usize];
-        if writes_begin {
-            handed.move_into(&mut shared[Joined::Writes as usize], REQUESTS_MAX / 2, deadline);
+        let common_begins = now >= begins[Joined::Common as usize];
+        if common_begins {
+            handed.move_into(&mut shared[Joined::Common as usize], REQUESTS_MAX / 2, now);
         }
         for socket in std::mem::take(&mut self.cross_group.order.ready) {
             if !self.replan(socket) {
                 continue;
             }
             let has_room = |items: &[Item]| match joined(items) {
-                Joined::Handed => true,
+                Joined::Common if !carries_common => true,
                 own => now >= begins[own as usize] && shared[own as usize].len() < REQUESTS_MAX,
             };
             let Some(next) =
@@ -297,20 +298,19 @@ impl Clients {
         }
         self.cross_group.has_more |= !self.cross_group.order.ready.is_empty();
         self.cross_group.order.ready.splice(..0, waiting);
-        let [mut writes, queries, mut handed] = shared;
-        if writes_begin {
-            self.cross_group.handed.move_into(&mut writes, REQUESTS_MAX, deadline);
+        let common = &mut shared[Joined::Common as usize];
+        if common_begins {
+            self.cross_group.handed.move_into(common, REQUESTS_MAX, now);
         }
-        for (kind, items) in [writes, queries].into_iter().enumerate().filter(|(_, items)| !items.is_empty())
-        {
+        if !carries_common && !common.is_empty() {
+            runtime::mark!("pipeline.handed");
+            common.iter_mut().for_each(|item| item.to.origin = Some(self.shard));
+            host.send(WRITING_SHARD, Message::Handed(std::mem::take(common)));
+        }
+        for (kind, items) in shared.into_iter().enumerate().filter(|(_, items)| !items.is_empty()) {
             self.cross_group.last_shared[kind] =
                 Gathering::new(self.cross_group.transactions.next_number(), now, &items);
             self.cross_group.carry(items);
-        }
-        if !handed.is_empty() {
-            runtime::mark!("pipeline.handed");
-            handed.iter_mut().for_each(|item| item.to.origin = Some(self.shard));
-            host.send(WRITING_SHARD, Message::Handed(handed));
         }
         if self.cross_group.has_waiting() {
             begins.into_iter().filter(|begin| *begin > now).for_each(|begin| host.wake_by(begin));
@@ -320,7 +320,7 @@ impl Clients {
     /// Takes requests that another shard has handed over.
     pub(crate) fn take_handed(&mut self, items: Vec<Item>) {
         self.has_groups = true;
-        self.cross_group.handed.add(items);
+        self.cross_group.handed.add(self.connections.now, items);
     }
 
     /// Runs the transactions that are due, from a number on, and carries out their outputs.

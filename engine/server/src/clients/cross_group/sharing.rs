@@ -86,8 +86,8 @@ pub(super) fn can_be_handed(items: &[Item]) -> bool {
 /// The requests that other shards have handed to this one, until a transaction takes them.
 #[derive(Default)]
 pub(super) struct Handed {
-    /// Those of a connection stand together.
-    items: VecDeque<Item>,
+    /// Each with the time of its arrival. Those of a connection stand together.
+    items: VecDeque<(Item, Time)>,
     connections: HashSet<Connection>,
 }
 
@@ -100,18 +100,22 @@ impl Handed {
         self.connections.contains(&connection)
     }
 
-    pub(super) fn add(&mut self, items: Vec<Item>) {
+    pub(super) fn add(&mut self, now: Time, items: Vec<Item>) {
         let runs = items.chunk_by(|one, next| one.to.is_of_same_connection(next.to));
         self.connections.extend(runs.map(|run| connection_of(&run[0])));
-        self.items.extend(items);
+        self.items.extend(items.into_iter().map(|item| (item, now)));
     }
 
-    /// Moves the requests of whole connections behind `carried`, until that has `count` or more. They get a new `deadline`.
-    pub(super) fn move_into(&mut self, carried: &mut Vec<Item>, count: usize, deadline: Time) {
-        while let Some(first) = self.items.front().map(|item| item.to).filter(|_| carried.len() < count) {
+    /// Moves the requests of whole connections behind `carried`, until that has `count` or more. Their wait here does not count for their deadlines.
+    pub(super) fn move_into(&mut self, carried: &mut Vec<Item>, count: usize, now: Time) {
+        while let Some(first) = self.items.front().map(|(item, _)| item.to).filter(|_| carried.len() < count)
+        {
             self.connections.remove(&(first.origin, first.socket));
-            let own = self.items.iter().take_while(|item| item.to.is_of_same_connection(first)).count();
-            let renewed = |item: Item| Item { deadline: item.deadline.max(deadline), ..item };
+            let own = self.items.iter().take_while(|(item, _)| item.to.is_of_same_connection(first)).count();
+            let renewed = |(item, since): (Item, Time)| Item {
+                deadline: Time(item.deadline.0.saturating_add(now.0.saturating_sub(since.0))),
+                ..item
+            };
             carried.extend(self.items.drain(..own).map(renewed));
         }
     }
@@ -128,12 +132,12 @@ mod tests {
     fn a_transaction_takes_whole_connections_and_tells_those_of_two_shards_apart() {
         let item = |shard| {
             let to = Ticket { origin: Some(shard), ..Ticket::new(SocketId::NONE, 0, Purpose::Part(0)) };
-            Item::new(to, (GroupId(1), Kind::Write), Time(0), Vec::new())
+            Item::new(to, (GroupId(1), Kind::Write), Time(3), Vec::new())
         };
         let (mut handed, mut carried) = (Handed::default(), Vec::new());
-        handed.add([1, 1, 1, 2].map(item).into());
+        handed.add(Time(1), [1, 1, 1, 2].map(item).into());
         handed.move_into(&mut carried, 2, Time(7));
-        assert_eq!(Vec::from_iter(carried.iter().map(|item| item.deadline)), [Time(7); 3]);
+        assert_eq!(Vec::from_iter(carried.iter().map(|item| item.deadline)), [Time(9); 3]);
         assert_eq!([1, 2].map(|shard| handed.has((Some(shard), SocketId::NONE))), [false, true]);
     }
 }

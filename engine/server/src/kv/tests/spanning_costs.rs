@@ -225,6 +225,19 @@ fn commands_within_their_groups_take_one_lock_each_and_log_what_they_change() {
 }
 
 #[test]
+fn the_limit_on_a_reply_holds_for_the_sent_commands_of_all_groups_together() {
+    let mut cluster = groups(16);
+    cluster.eval("for n = 1, 48 do redis.call('set', n, ('x'):rep(30000)) end");
+    cluster.groups.iter_mut().for_each(|kv| kv.tuning.limits.reply_bytes = 1 << 20);
+    cluster.mishap = Some(Mishap::RemovalBeforeCommit); // allows a second attempt
+    let lines =
+        ["MULTI".to_owned(), "INCR count".to_owned()].into_iter().chain((1..=48).map(|n| format!("GET {n}")));
+    lines.for_each(|line| _ = cluster.line(&line));
+    assert!(cluster.line("EXEC").starts_with('-'));
+    assert_eq!(cluster.line("EXISTS count"), ":0\r\n");
+}
+
+#[test]
 fn commands_borrow_after_all_if_a_key_expires_between_the_times_of_their_groups() {
     let replies = BTreeSet::from_iter((1..60).map(|left_ms| {
         let mut cluster = groups(2);

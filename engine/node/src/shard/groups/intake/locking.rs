@@ -145,8 +145,7 @@ impl<D: Disk> Intake<'_, D> {
         let LedStep { growth, changes_range, can_wait } =
             replica.machine().with_locks(note).unwrap_or_default();
         replica.add_growth(growth);
-        // The reply to a client that caches keys waits for the invalidations.
-        if can_wait && !self.turn.directory.has_tracking_clients() {
+        if can_wait {
             replica.let_last_entry_wait();
         }
         if changes_range && !runtime::mutant!("range.unlocked_before_apply") {
