@@ -18,6 +18,14 @@ const LOADS: [(&str, u64, &str); 4] = [
     ("MSET of 10 keys", 10_000, "-t mset"),
     ("transfers between two hot keys", 10_000, TRANSFER),
 ];
+/// The same for the table `pipelines`.
+const PIPELINES: [(&str, u64, &str); 5] = [
+    ("SET", 200_000, "-P 16 SET key:# x"),
+    ("GET", 400_000, "-P 16 GET key:#"),
+    ("SET of 1,000 keys", 200_000, "-r 1000 -P 16 SET key:# x"),
+    ("INCR", 100_000, "-P 16 INCR count:#"),
+    ("ZADD to 1,000 sorted sets", 100_000, "-r 1000 -P 16 ZADD zset:# # member:#"),
+];
 const POPULAR_KEYS: &str = "--ycsb a --keys 2000 --warmup 0s --duration 3s -P 64";
 
 pub(super) fn measure(lab: &Lab<'_>) -> Result<Figures> {
@@ -31,7 +39,9 @@ pub(super) fn measure(lab: &Lab<'_>) -> Result<Figures> {
         sides[2..].iter().for_each(|loose| figures.add(row, "16 groups, `--pipeline-order false`", *loose));
     };
     for (name, requests, line) in LOADS.into_iter().filter(|(name, ..)| lab.wants(name)) {
-        for round in lab.in_turns::<_, 3>(|side| load_all(lab, &sides[side], requests, line))? {
+        for round in
+            lab.in_turns::<_, 3>(|side| load_all(lab, &sides[side], requests, &format!("-c 21 {line}")))?
+        {
             add(&format!("{name}: a second"), &round.map(|(rate, _)| rate));
             add(&format!("{name}: µs of CPU"), &round.map(|(_, cpu_us)| cpu_us));
         }
@@ -51,9 +61,32 @@ pub(super) fn measure(lab: &Lab<'_>) -> Result<Figures> {
     Ok(figures)
 }
 
+/// Pipelines at nodes that are each held to a fifth of a core.
+pub(super) fn pipelines(lab: &Lab<'_>) -> Result<Figures> {
+    let start = |flags| {
+        let mut site = Site::start(lab, options(3, 1, flags))?;
+        NODES.into_iter().try_for_each(|id| site.hold(id, 20))?;
+        anyhow::Ok(site)
+    };
+    let (sides, mut figures) = ([start("--groups 1")?, start("--groups 16")?], Figures::default());
+    for (row, requests, line) in PIPELINES.into_iter().filter(|(name, ..)| lab.wants(name)) {
+        let run = |side: usize| load_all(lab, &sides[side], requests, line);
+        // The first run makes the keys.
+        (0..2).try_for_each(|side| run(side).map(drop))?;
+        for [(one, one_us), (many, many_us)] in lab.in_turns(run)? {
+            figures.add(row, "1 group, a second", one);
+            figures.add(row, "16 groups", many);
+            figures.add(row, "ratio", many / one);
+            figures.add(row, "1 group, µs of CPU", one_us);
+            figures.add(row, "16 groups, µs", many_us);
+        }
+    }
+    Ok(figures)
+}
+
 /// Loads all nodes at once. Returns the rate, and the microseconds of CPU for a request.
 fn load_all(lab: &Lab<'_>, site: &Site, requests: u64, line: &str) -> Result<(f64, f64)> {
-    let (line, began) = (&format!("-c 21 -r 100000 {line}"), Instant::now());
+    let (line, began) = (&format!("-r 100000 {line}"), Instant::now());
     let ((), cpu) = site.with_cpu(|| {
         std::thread::scope(|scope| {
             let addresses = NODES.map(|id| site.cluster.address(id));

@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use serde_json::Value as Json;
 use testkit::process::{Options, Redirect};
 
-use super::control_group::ControlGroup;
 use super::figures::Figures;
 use super::lab::Lab;
 use super::site::{Served, Site, await_compactions, largest, options, output, pause, wait};
@@ -24,16 +23,35 @@ pub(super) fn slot_move(lab: &Lab<'_>) -> Result<Figures> {
         let mut site = Site::start(lab, options(1, 2, "--groups 1"))?;
         site.bench(&format!("--load --keys {keys} --value 128 --random-values -P 64 -n 1"), &[1])?;
         await_compactions(&site.processes())?;
-        let before = calm_load(&mut site, load)?;
+        let (((), calm_cpu), before) =
+            site.beside_load(load, |site| site.with_cpu(|| idle(CALM_TIME.as_secs())))?;
         let ((seconds, cpu), during) = site.beside_load(load, |site| {
             site.with_cpu(|| wait("the move", || site.tool("group split 1 --at 1 --wait 10h").map(|_| true)))
         })?;
         figures.note("keys of 128 bytes that move", keys as f64);
         figures.note("seconds of the move", seconds);
         figures.note("seconds of CPU, with that of the load", cpu[0]);
+        figures.note(
+            "without what the load takes alone",
+            cpu[0] - calm_cpu[0] * seconds / CALM_TIME.as_secs_f64(),
+        );
         note_latencies(&mut figures, &before, &during);
+        figures.note("ms for which the machine stops a thread that first uses 2 MiB", fresh_memory_ms()?);
     }
     Ok(figures)
+}
+
+/// The mean time of the first write to a huge page. Some virtual machines must fetch each such page from their host.
+fn fresh_memory_ms() -> Result<f64> {
+    const PAGES: usize = 256;
+    const PAGE_BYTES: usize = 2 << 20;
+    let mut memory = memmap2::MmapMut::map_anon(PAGES * PAGE_BYTES)?;
+    // A kernel without huge pages refuses, and the loop then touches the same bytes in small ones.
+    let _refused = memory.advise(memmap2::Advice::HugePage);
+    let began = Instant::now();
+    memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
+    std::hint::black_box(&memory);
+    Ok(1000.0 * began.elapsed().as_secs_f64() / PAGES as f64)
 }
 
 pub(super) fn three_to_nine(lab: &Lab<'_>) -> Result<Figures> {
@@ -74,9 +92,7 @@ pub(super) fn nine_over_three(lab: &Lab<'_>) -> Result<Figures> {
         let options = options(nodes, 1, "--groups 9 --replicas 3 --balance-after 2s");
         let mut site = Site::start(lab, Options { redirect: Redirect::Moved, ..options })?;
         await_rest(&site)?;
-        for process in site.processes() {
-            site.limits.push(ControlGroup::hold_process(process, 10)?);
-        }
+        (1..=nodes).try_for_each(|id| site.hold(id, 10))?;
         anyhow::Ok(site)
     };
     let (sides, mut figures) = ([start(3)?, start(9)?], Figures::default());
@@ -100,42 +116,49 @@ struct Joining {
     row: &'static str,
     flags: &'static str,
     pipeline: u16,
+    shards: u16,
+    /// With the three founders.
+    nodes: u16,
+    /// The part of a core for each node.
+    percent: u32,
 }
 
-const JOINS: [Joining; 3] = [
-    Joining { row: "no pipeline", flags: "", pipeline: 1 },
-    Joining { row: "pipelines of 16", flags: "", pipeline: 16 },
+const PIPELINED: Joining =
+    Joining { row: "nine nodes, pipelines of 16", flags: "", pipeline: 16, shards: 1, nodes: 9, percent: 10 };
+const JOINS: [Joining; 4] = [
+    Joining { row: "nine nodes, no pipeline", pipeline: 1, ..PIPELINED },
+    PIPELINED,
+    Joining { row: "the same with `--pipeline-order false`", flags: "--pipeline-order false", ..PIPELINED },
     Joining {
-        row: "pipelines of 16, `--pipeline-order false`",
-        flags: "--pipeline-order false",
-        pipeline: 16,
+        row: "five nodes of four shards, pipelines of 16",
+        shards: 4,
+        nodes: 5,
+        percent: 20,
+        ..PIPELINED
     },
 ];
 
-/// Six nodes join three that plain clients keep busy. Each node is held to a tenth of a core.
+/// Nodes join three that plain clients keep busy. Each node is held to the same share of a core.
 pub(super) fn joins(lab: &Lab<'_>) -> Result<Figures> {
     let mut figures = Figures::default();
     let rows = JOINS.iter().filter(|joining| lab.wants(joining.row));
-    for &Joining { row, flags, pipeline } in rows.flat_map(|row| (0..lab.scope.rounds).map(move |_| row)) {
-        let mut site = Site::start(lab, Options { spare: 6, ..options(3, 1, flags) })?;
+    for joining in rows.flat_map(|row| (0..lab.scope.rounds).map(move |_| row)) {
+        let &Joining { row, flags, pipeline, shards, nodes, percent } = joining;
+        let mut site = Site::start(lab, Options { spare: nodes - 3, ..options(3, shards, flags) })?;
         let load = &*format!("--keys 100000 -c 288 -P {pipeline}");
-        let hold = |site: &mut Site, id| {
-            let process = site.cluster.process_id(id).context("a node has ended")?;
-            ControlGroup::hold_process(process, 10).map(|limit| site.limits.push(limit))
-        };
         let rate = |site: &Site, targets: &[u16]| {
             site.bench(&format!("{load} --warmup 2s --duration 8s"), targets).map(|served| served.rate)
         };
         site.bench(&format!("{load} --load -n 1"), &[1])?;
-        FOUNDERS.iter().try_for_each(|id| hold(&mut site, *id))?;
+        FOUNDERS.iter().try_for_each(|id| site.hold(*id, percent))?;
         let (before, whole) = (rate(&site, FOUNDERS)?, holdings(&site, "bytes")?[0]);
         let (seconds, during) = site.beside_load((load, FOUNDERS), |site| {
-            (4..=9).try_for_each(|id| site.launch(id, &[]).and_then(|()| hold(site, id)))?;
+            (4..=nodes).try_for_each(|id| site.launch(id, &[]).and_then(|()| site.hold(id, percent)))?;
             await_rest(site)
         })?;
-        let after = rate(&site, &Vec::from_iter(1..=9))?;
+        let after = rate(&site, &Vec::from_iter(1..=nodes))?;
         figures.add(row, "3 nodes, a second", before);
-        figures.add(row, "9 nodes", after);
+        figures.add(row, "all nodes", after);
         figures.add(row, "ratio", after / before);
         figures.add(row, "the fullest node's part of the bytes", largest(&holdings(&site, "bytes")?) / whole);
         figures.add(row, "seconds to rest", seconds);

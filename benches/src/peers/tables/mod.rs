@@ -8,6 +8,7 @@ mod jobs;
 mod lab;
 mod map;
 pub mod memory;
+mod scripts;
 mod shards;
 mod site;
 mod store;
@@ -62,13 +63,17 @@ enum Table {
     Jobs,
     /// Three nodes with 16 groups beside three with one.
     Groups,
+    /// Pipelines at the same nodes, each held to a share of a core. Needs root and cgroups v1.
+    Pipelines,
+    /// Scripts and KEYS over two groups beside one.
+    Scripts,
     /// A slot move beside a steady load.
     Move,
     /// Three nodes become nine, and lose one.
     Growth,
     /// Nine nodes over three, each held to a share of a core. Needs root and cgroups v1.
     Nodes,
-    /// Six nodes join three beside plain clients, each held to a share of a core. Needs root and cgroups v1.
+    /// Nodes join three beside plain clients, each held to a share of a core. Needs root and cgroups v1.
     Joins,
     /// Fifty nodes rest, restart in turn, and lose a zone.
     Fifty,
@@ -86,7 +91,7 @@ impl Table {
     fn peers(self) -> &'static [Peer] {
         match self {
             Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
-            Table::Tenfold | Table::Shards | Table::Groups => &[BENCHMARK],
+            Table::Tenfold | Table::Shards | Table::Groups | Table::Pipelines => &[BENCHMARK],
             Table::Rewrite => &[KVROCKS],
             Table::Jobs => &[VALKEY],
             Table::Memory => &[REDIS],
@@ -106,6 +111,8 @@ impl Table {
             Table::Shards => shards::measure(lab),
             Table::Jobs => jobs::measure(lab),
             Table::Groups => groups::measure(lab),
+            Table::Pipelines => groups::pipelines(lab),
+            Table::Scripts => scripts::measure(lab),
             Table::Move => growth::slot_move(lab),
             Table::Growth => growth::three_to_nine(lab),
             Table::Nodes => growth::nine_over_three(lab),

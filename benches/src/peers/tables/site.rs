@@ -96,6 +96,12 @@ impl Site {
         self.await_node(id)
     }
 
+    /// Holds a node to a percentage of a core.
+    pub(super) fn hold(&mut self, id: u16, percent: u32) -> Result<()> {
+        let process = self.cluster.process_id(id).context("a node has ended")?;
+        ControlGroup::hold_process(process, percent).map(|limit| self.limits.push(limit))
+    }
+
     /// Kills the nodes of a zone that node 1 is not in.
     pub(super) fn lose_zone(&mut self) {
         self.cluster.ids().filter(|id| id % ZONES == 0).for_each(|id| self.cluster.kill(id));
