@@ -643,6 +643,11 @@ fn a_cache_delays_no_blind_write() {
 }
 
 #[test]
+fn a_flush_empties_no_later_cache() {
+    on_many_seeds(race_scripts::a_flush_empties_no_later_cache);
+}
+
+#[test]
 fn time_never_goes_back_between_groups() {
     on_many_seeds(race_scripts::time_never_goes_back_between_groups);
 }

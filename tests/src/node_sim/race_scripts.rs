@@ -156,6 +156,24 @@ pub fn a_cache_delays_no_blind_write(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A follower applies a flush at once, and not when a client has filled its cache anew.
+pub fn a_flush_empties_no_later_cache(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    reset(&mut script);
+    script.lead_group(GroupId(1), 1);
+    for _ in 0..3 {
+        script.pass(1000 * MS + random.u64(..100 * MS));
+        script.until_done(0, "FLUSHALL");
+        script.pass(15 * MS);
+        script.send(0, &split("HELLO 3; CLIENT TRACKING ON; GET c"));
+        script.pass(600 * MS);
+        let is_told = script.world.caller.heard.windows(10).any(|word| word == b"invalidate");
+        script.claim(!is_told, "a cache is emptied for a flush that was answered before it was filled");
+        script.replies(0);
+    }
+    script.end();
+}
+
 /// A client is told the truth, when the leaders recover its transaction while its coordinator is late or cut off.
 pub fn a_recovery_agrees_with_the_coordinator(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);

@@ -298,11 +298,11 @@ impl Host<'_> {
         self.turn.directory.slow_peer().filter(|_| heard() > self.others_in_quorum())
     }
 
-    /// If this shard leads `group`, tells `node` of its newest commit in this turn, and not with the next append or beat.
-    pub fn tell_commit(&mut self, group: GroupId, node: NodeId) {
+    /// If this shard leads `group`, tells the followers that it `selects` of its newest commit in this turn, and not with the next append or beat.
+    pub fn tell_commit(&mut self, group: GroupId, selects: impl Fn(NodeId) -> bool) {
         let Some(number) = self.groups.number_of(group) else { return };
         let raft = self.groups[number].raft_mut();
-        raft.tell_commit(|follower| follower == node);
+        raft.tell_commit(selects);
         self.peers.queue_messages(number, group, raft);
     }
 

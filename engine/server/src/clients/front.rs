@@ -193,7 +193,12 @@ impl Front for Clients {
             self.calls.add(calls);
         }
         for node in notices.iter().filter_map(called_node).filter(|node| *node != self.directory.node) {
-            host.tell_commit(group, node);
+            host.tell_commit(group, |follower| follower == node);
+        }
+        // A node that applied these late would empty the caches that its clients have filled since, or count forgotten scripts.
+        let is_for_all = |notice: &Notice| matches!(notice, Notice::Flushed { .. } | Notice::Scripts(_));
+        if notices.iter().any(is_for_all) && !runtime::mutant!("flush.told_late") {
+            host.tell_commit(group, |_| true);
         }
         for notice in &notices {
             if let Notice::Stale { id, groups, is_committed } = notice {

@@ -202,7 +202,8 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
     }
     // The Commits go first, so that the next requests of these clients meet no lock.
     commit::send_commits(link, &prepared);
-    if shard.has_caches.get() {
+    // What a node knows of whole groups, such as their scripts, changes with the Commits too.
+    if shard.has_caches.get() || link.claims.borrow().values().any(|claim| claim.is_whole) {
         commit::hasten_commits(link, &prepared);
         commit::await_commits(link).await;
     }
