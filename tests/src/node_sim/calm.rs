@@ -21,6 +21,8 @@ const BEYOND_US: u64 = 10_000_000;
 const SAVES_US: u64 = 5_000_000;
 /// A file that was in use when a compaction replaced it is deleted within this.
 const COLLECTED_US: u64 = 2_500_000;
+/// How often the end of a life waits for that.
+const COLLECTIONS_MAX: u32 = 4;
 /// Between two looks.
 const LOOK_US: u64 = 500_000;
 
@@ -69,7 +71,14 @@ impl World {
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
         // A merge or a compaction may have ended this instant, and left a question on a link or a file. What leaks is there later, too.
-        if self.has_leftovers(|_| true) {
+        // The balancer may end a further group during that wait, whose files then get the same time.
+        let mut waited_at = None;
+        for _ in 0..COLLECTIONS_MAX {
+            let version =
+                self.machines.iter_mut().filter_map(|machine| Some(machine.running()?.table().version)).max();
+            if !self.has_leftovers(|_| true) || waited_at.replace(version) == Some(version) {
+                break;
+            }
             self.run_until(self.now_us + COLLECTED_US);
             self.wait_for_rest("the last requests");
         }
