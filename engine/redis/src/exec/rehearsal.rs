@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::base::errors::Stop;
 use crate::base::events::{Class, Events};
+use crate::base::glob;
 use crate::base::hash::Position;
 use crate::base::limits::{DATABASES, Limits};
 use crate::data::keyspace::{Expires, KeysAt, Keyspace, Parts, Sieve, Sifted, Type, Usage, Value, Watched};
@@ -576,8 +577,22 @@ impl Keyspace for Rehearsal<'_> {
         from: Position,
         sieve: Sieve<'_>,
     ) -> Option<Box<dyn Iterator<Item = Sifted<'_>> + '_>> {
-        let base = self.base.sift(self.databases[usize::from(db)].base?, from, sieve)?;
-        Some(Box::new(self.merge(db, from, base)))
+        let below = self.databases[usize::from(db)].base?;
+        if let Some(base) = self.base.sift(below, from, sieve) {
+            return Some(Box::new(self.merge(db, from, base)));
+        }
+        // The merge looks each key up again, so it gets only those that match. A SCAN must count the others too.
+        sieve.count.is_none().then_some(())?;
+        let pattern = sieve.pattern.to_vec();
+        let matching = self
+            .base
+            .walk(below, from)
+            .filter(move |(_, keys)| keys.iter().any(|key| glob::matches(&pattern, key)));
+        Some(Box::new(self.merge(
+            db,
+            from,
+            matching.map(|(position, keys)| Sifted { position, keys, passed: 0 }),
+        )))
     }
 
     fn usage(&self, db: u8, key: &[u8]) -> Usage {
