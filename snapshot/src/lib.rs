@@ -8,7 +8,7 @@
 //! | `machine` | what a state machine implements to be saved: [`Frozen`], [`CheckEntry`] |
 //! | `folder` | [`Folder`] knows the files of a shard, their users, and which may go |
 //! | `file` | the sorted file: written by [`Builder`], searched by [`SortedFile`], passed through by [`FileStream`] |
-//! | `compaction` | which runs are merged, and the [`Step`]s of a [`Compaction`] |
+//! | `compaction` | which runs are merged, the [`Step`]s of a [`Compaction`], and the [`Extract`] of some keys for another group |
 //! | `cache` | [`BlockCache`] knows which blocks are resident |
 //! | `store` | [`Store`], the map: a memtable, an immutable memtable and cached rows above the files |
 //! | `loader` | [`Loader`] opens the files of a checkpoint for a store, and loads blocks into the cache |
@@ -44,6 +44,7 @@ pub use cache::blocks::{BlockCache, Load};
 pub use cache::lookups::{Attempts, Lookups, NotYet, PausedLook};
 pub use cache::pager::Pager;
 pub use compaction::error::FlushError;
+pub use compaction::extract::{Extract, ExtractTerms, HeldCheckpoint, Sieve};
 pub use compaction::merge::{Located, Merge, runs_of};
 pub use compaction::output::{Rest, SLICE_BYTES};
 pub use compaction::policy::{Form, Merges, Reach, pressure_of, room_to_merge, sizes_of};

@@ -10,9 +10,9 @@ use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
-    failover_scripts, grey_scripts, group_state_scripts, limit_scripts, message_scripts, moving_scripts,
-    placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
-    storage_scripts, transfer_scripts, wrong_disk_scripts,
+    extract_scripts, failover_scripts, grey_scripts, group_state_scripts, limit_scripts, message_scripts,
+    moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts,
+    stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use testkit::needs::size;
 
@@ -518,6 +518,31 @@ fn a_leader_that_dies_amid_pipelines_is_no_event() {
 #[test]
 fn a_dead_coordinator_leaves_all_or_nothing() {
     on_many_seeds(spanning_scripts::a_dead_coordinator_leaves_all_or_nothing);
+}
+
+#[test]
+fn keys_come_through_an_extract() {
+    on_many_seeds(extract_scripts::keys_come_through_an_extract);
+}
+
+#[test]
+fn parts_change_beside_an_extract() {
+    on_many_seeds(extract_scripts::parts_change_beside_an_extract);
+}
+
+#[test]
+fn an_extract_has_no_deleted_range() {
+    on_many_seeds(extract_scripts::an_extract_has_no_deleted_range);
+}
+
+#[test]
+fn a_split_outlives_its_extractor() {
+    on_many_seeds(extract_scripts::a_split_outlives_its_extractor);
+}
+
+#[test]
+fn an_extract_is_given_up() {
+    on_many_seeds(extract_scripts::an_extract_is_given_up);
 }
 
 #[test]

@@ -40,6 +40,17 @@ impl Raft {
         }
     }
 
+    /// Has a [`Standing::Joining`] replica begin its group's log, behind its snapshot if it has one. All other replicas must be joining
+    /// and empty, and none of them may get this call.
+    pub fn found(&mut self, now: Time) {
+        self.hear(now);
+        if self.standing == Standing::Joining {
+            (self.standing, self.recovery) = (Standing::Normal, None);
+            self.reset_election_deadline();
+            self.campaign(now);
+        }
+    }
+
     /// This replica's disk has gone back, with its term and vote. It [recovers](Raft::recover) from a leader that was confirmed
     /// without it. Call this at each start until it has.
     pub fn recover_from_rollback(&mut self, now: Time) {

@@ -1,7 +1,8 @@
-//! Why a flush or a compaction fails.
+//! Why a flush, a compaction or an extract fails.
 
 use crate::error::SnapshotError;
 use crate::file::builder::ItemError;
+use crate::folder::registry::Refused;
 
 /// Why no new file was written. The checkpoint before stays in force.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +28,12 @@ pub enum FlushError {
     /// The compaction is no longer wanted.
     #[error("its files were replaced")]
     Cancelled,
+    /// The folder has no place for another file of an extract.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The sieve of an extract has met an item that it does not know.
+    #[error("the checkpoint has an item of an unknown form")]
+    UnknownItem,
     /// The image panicked.
     #[error("the state machine's image panicked: {0}")]
     Panicked(String),

@@ -4,6 +4,7 @@
 //! checkpoint, so the inputs are deleted as the compaction passes them.
 
 pub(crate) mod error;
+pub(crate) mod extract;
 pub(crate) mod merge;
 pub(crate) mod output;
 pub(crate) mod policy;

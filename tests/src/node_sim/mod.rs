@@ -22,6 +22,7 @@ pub mod deadline_scripts;
 mod disks;
 mod embedder;
 mod expiring;
+pub mod extract_scripts;
 pub mod failover_scripts;
 pub mod founding;
 pub mod full_disks;

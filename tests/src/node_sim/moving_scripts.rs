@@ -61,7 +61,7 @@ pub(super) fn bulk(text: &str) -> Value {
 
 /// What the databases 0 and 1 must hold, and a walk through the first.
 #[derive(Default)]
-struct Model {
+pub(super) struct Model {
     strings: [BTreeMap<String, String>; 2],
     lists: [Vec<String>; 2],
     cursor: Option<String>,
@@ -69,7 +69,7 @@ struct Model {
 }
 
 impl Model {
-    fn load(script: &mut Script) -> Model {
+    pub(super) fn load(script: &mut Script) -> Model {
         let mut model = Model::default();
         for db in 0..2 {
             model.strings[db] =
@@ -84,7 +84,7 @@ impl Model {
     }
 
     /// Sends one write, and compares the number of keys behind it.
-    fn write(&mut self, script: &mut Script, machine: usize, random: &mut Rng) {
+    pub(super) fn write(&mut self, script: &mut Script, machine: usize, random: &mut Rng) {
         let (db, key, value) =
             (random.usize(..2), format!("key{}", random.u8(..30)), format!("{:0>300}", random.u32(..)));
         let line = match random.u8(..3) {
@@ -135,7 +135,7 @@ impl Model {
         );
     }
 
-    fn compare(&self, script: &mut Script, machine: usize) {
+    pub(super) fn compare(&self, script: &mut Script, machine: usize) {
         for db in 0..2 {
             let keys: String = self.strings[db].keys().map(|key| format!(" {key}")).collect();
             let values = self.strings[db].values().map(|value| bulk(value)).collect();

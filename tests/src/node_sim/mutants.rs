@@ -10,9 +10,9 @@ use super::library::{cold_keys, locks, map_transactions, updates};
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
-    failover_scripts, full_disks, grey_scripts, group_state_scripts, limit_scripts, long_work,
-    message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts,
-    spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts, limit_scripts,
+    long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts,
+    scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -349,6 +349,13 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
     ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
+    ("extract.keeps_deleted_range", "an extract has the keys under a range tombstone"),
+    ("extract.loses_deadlines", "an extract lacks the index of deadlines"),
+    ("extract.keeps_disowned_value", "a large value counts as extracted after it has left its key"),
+    ("extract.parts_not_noted", "the parts that change beside an extract are not sent"),
+    ("extract.of_old_checkpoint", "an extract is made of a checkpoint from before its survey"),
+    ("extract.empty_replica_leads", "an empty replica leads a group that is to begin with an extract"),
+    ("extract.awaited_for_ever", "a split waits for its lost extractor"),
     ("moving.functions_left_behind", "a new group does not get the functions"),
     ("round.shares_one_counter", "the sections of a bundle draw from one counter"),
     ("round.rehearsal_draws_in_section", "a script draws from the counter of the last section"),
@@ -609,6 +616,13 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("messages.source_not_awaited", group_state_scripts::scripts_keep_their_names_and_their_order),
     ("scripts.name_replanned", group_state_scripts::scripts_keep_their_names_and_their_order),
     ("moving.flush_not_told", group_state_scripts::a_move_outlives_the_flushes_of_one_database),
+    ("extract.keeps_deleted_range", extract_scripts::an_extract_has_no_deleted_range),
+    ("extract.loses_deadlines", extract_scripts::keys_come_through_an_extract),
+    ("extract.keeps_disowned_value", extract_scripts::keys_come_through_an_extract),
+    ("extract.parts_not_noted", extract_scripts::parts_change_beside_an_extract),
+    ("extract.of_old_checkpoint", extract_scripts::an_extract_has_no_deleted_range),
+    ("extract.empty_replica_leads", extract_scripts::keys_come_through_an_extract),
+    ("extract.awaited_for_ever", extract_scripts::a_split_outlives_its_extractor),
     ("moving.keys_show", moving_scripts::keys_come_through_moves),
     ("moving.outlives_flush", moving_scripts::keys_come_through_moves),
     ("moving.key_not_sent_again", moving_scripts::keys_come_through_moves),

@@ -106,12 +106,15 @@ impl World {
             Ok(())
         })
         .and_then(|data_dir| {
-            let disk = |shard: u16| disks[usize::from(shard)].clone();
+            let disk = |shard: u16| disks[usize::from(shard)].beside(&disks);
             Node::start(&builder, data_dir, randomness, disk, factory, now)
         });
         match started {
             Ok(mut node) => {
                 node.set_entry_bytes_max(self.profile.entry_bytes_max);
+                if self.profile.extracts_all {
+                    node.extract_all();
+                }
                 if !self.profile.fetches_ahead {
                     node.fetch_nothing_ahead();
                 }

@@ -142,6 +142,8 @@ pub struct Profile {
     pub entry_bytes_max: usize,
     /// Transactions guess to find their keys ahead. Otherwise they wait at each miss.
     pub fetches_ahead: bool,
+    /// Splits travel as files, however few their keys are.
+    pub extracts_all: bool,
     /// The bytes a second at which slots and replicas move beside clients, if that pace is fixed.
     pub transfer_pace: Option<u64>,
     /// All machines but the third bundle every request, and apply bundles in rounds. The third applies them in series.
@@ -374,6 +376,7 @@ impl Profile {
         // A move sends a piece at a time, and must end within the life.
         profile.entry_bytes_max = profile.entry_bytes_max.max(2_000);
         profile.transfer_pace = pick(&mut random.clone(), &[None, Some(256 << 10)]);
+        profile.extracts_all = random.clone().u8(..5) % 2 == 0;
         profile
     }
 
@@ -459,6 +462,7 @@ impl Profile {
             program: None,
             entry_bytes_max: usize::MAX,
             fetches_ahead: true,
+            extracts_all: false,
             transfer_pace: None,
             has_bundles: false,
             types: Vec::new(),

@@ -169,6 +169,14 @@ const SHORT_BYTES_MAX: usize = 20;
 impl<A: App> App for Versioned<A> {
     passes_on_app!();
 
+    fn sieve(
+        &self,
+        id: net::steps::TransactionId,
+        slots: std::ops::Range<u16>,
+    ) -> Option<Box<dyn snapshot::Sieve>> {
+        self.machine.sieve(id, slots)
+    }
+
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         self.machine.look_ahead(ahead);
     }

@@ -251,6 +251,16 @@ impl<S> Witnessed<S> {
 impl<S: App> App for Witnessed<S> {
     passes_on_app!();
 
+    fn sieve(
+        &self,
+        id: net::steps::TransactionId,
+        slots: std::ops::Range<u16>,
+    ) -> Option<Box<dyn snapshot::Sieve>> {
+        // All keys of an extract are hidden, so it restores as an empty state.
+        LEDGER.with_borrow_mut(|ledger| ledger.digests.insert((self.group, 0), self.last));
+        self.machine.sieve(id, slots)
+    }
+
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         if !matches!(ahead, Ahead::Caches(_)) {
             self.machine.look_ahead(ahead);

@@ -165,7 +165,7 @@ impl Asked {
 
     fn wait(&self, timeout: Duration, is_awaited: &dyn Fn() -> bool) -> Result<(), ReadyError> {
         let start = Instant::now();
-        let mut silent: Vec<GroupId> = self.directory.table().groups().collect();
+        let mut silent: Vec<GroupId> = self.directory.table().founded_groups().collect();
         loop {
             let table = self.directory.table();
             silent.retain(|group| table.has(*group));

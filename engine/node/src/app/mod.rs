@@ -14,6 +14,7 @@
 //! | after those | [`App::status`], [`App::take_events`] |
 //! | guests are to hear of them | [`App::relay_events`], [`App::relay_state`] |
 //! | the balancer is to hear of a leader | [`App::slot_sizes`], [`App::take_traffic`] |
+//! | a split travels as files | [`App::sieve`] |
 //! | between turns | [`App::maintain`] |
 //! | a checkpoint is written or opened | [`Stored::save_head`], [`Stored::restore_head`] |
 //!
@@ -32,8 +33,9 @@ use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 
+use net::steps::TransactionId;
 use raft::{EntryId, GroupId, NodeId, Term, Time};
-use snapshot::{Attempts, Lookups, Maintenance, Progress, caught};
+use snapshot::{Attempts, Lookups, Maintenance, Progress, Sieve, caught};
 
 use crate::base::level::Level;
 use crate::base::serial::Serial;
@@ -138,6 +140,11 @@ pub trait App: Storage + 'static {
 
     /// Its slots and the bytes of each, if its group can split.
     fn slot_sizes(&self) -> Option<(Range<u16>, Vec<u64>)> {
+        None
+    }
+
+    /// The sieve with which a split extracts the keys of some slots. They are to arrive in the step `id`.
+    fn sieve(&self, _id: TransactionId, _slots: Range<u16>) -> Option<Box<dyn Sieve>> {
         None
     }
 

@@ -65,7 +65,7 @@ struct GroupLine {
     members: RwLock<Arc<GroupMembers>>,
     /// The time at which this node stopped leading the group; 0: never.
     led_until: AtomicU64,
-    /// The size of its keys, while the balancer gets reports.
+    /// The size of its keys.
     bytes: AtomicU64,
     /// The table has the group.
     exists: AtomicBool,
@@ -86,6 +86,8 @@ pub struct GroupTable {
     pub(crate) leader_changes: AtomicU64,
     /// The number of replicas whose pace is [`Pace::Current`].
     current: AtomicUsize,
+    /// The id of the [unfounded](Table::unfounded) group, or 0.
+    unfounded: AtomicU32,
 }
 
 impl GroupTable {
@@ -98,6 +100,7 @@ impl GroupTable {
             epoch: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             current: AtomicUsize::new(0),
+            unfounded: AtomicU32::new(0),
         };
         groups.follow(table);
         groups
@@ -116,6 +119,7 @@ impl GroupTable {
                 line.exists.store(table.has(GroupId(id)), Ordering::Relaxed);
             }
         }
+        self.unfounded.store(table.unfounded().map_or(0, |group| group.0), Ordering::Relaxed);
         if self.count.swap(count, Ordering::Relaxed) != 0 {
             self.epoch.fetch_add(1, Ordering::Release);
         }
@@ -267,7 +271,11 @@ impl GroupTable {
 
     /// Whether all replicas of this node keep up with their groups. Its heartbeats tell the other nodes.
     pub(crate) fn are_current(&self) -> bool {
-        self.current.load(Ordering::Relaxed) >= self.count() as usize
+        let unfounded = Some(self.unfounded.load(Ordering::Relaxed)).filter(|id| *id != 0);
+        let is_excused = unfounded
+            .and_then(|id| self.line(GroupId(id)))
+            .is_some_and(|line| line.lag.pace() != Pace::Current);
+        self.current.load(Ordering::Relaxed) + usize::from(is_excused) >= self.count() as usize
     }
 
     /// Whether this node's replica of `group` lacks data, or has stopped applying it.

@@ -35,7 +35,7 @@ impl Missing {
             address: trouble.at.map(|at| at.to_string()),
             reason: trouble.reason,
         });
-        let groups = Vec::from_iter(directory.table().groups());
+        let groups = Vec::from_iter(directory.table().founded_groups());
         let lacks_leader =
             |id: &&GroupId| directory.groups.get(**id).is_none_or(|group| group.leader.is_none());
         let count = |groups: usize| u32::try_from(groups).expect("the ids of groups have 16 bits");

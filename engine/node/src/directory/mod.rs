@@ -22,7 +22,7 @@ pub mod transfers;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use raft::{Config, GroupId, NodeId};
 
@@ -33,6 +33,7 @@ use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
 use crate::members::{Holders, MemberState, Members, Table};
 use crate::metrics::ShardMetrics;
+use crate::moves::extraction::Extraction;
 pub use alone::Contact;
 use groups::GroupTable;
 pub use machine::MachineFacts;
@@ -83,6 +84,7 @@ pub struct Directory {
     pub has_bundles: AtomicBool,
     members: RwLock<Arc<Members>>,
     table: RwLock<Arc<Table>>,
+    extraction: Mutex<Weak<Extraction>>,
     /// The cluster's feature level.
     level: AtomicU16,
     /// See [`Directory::oldest_born`].
@@ -116,6 +118,7 @@ impl Directory {
             latest_time: latest_time::LatestTime::default(),
             streak: alone::Streak::default(),
             checkups: Mutex::new(checkups::Checkups::new(node)),
+            extraction: Mutex::default(),
             scans: Mutex::default(),
             seats: Mutex::default(),
             for_apps: AssertUnwindSafe::default(),
@@ -209,6 +212,15 @@ impl Directory {
             self.groups.follow(table);
             *known = Arc::clone(table);
         }
+    }
+
+    /// The extraction of this node's mover, while its step lasts.
+    pub(crate) fn extraction(&self) -> Option<Arc<Extraction>> {
+        self.extraction.lock().unwrap_or_else(PoisonError::into_inner).upgrade()
+    }
+
+    pub(crate) fn set_extraction(&self, extraction: &Arc<Extraction>) {
+        *self.extraction.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(extraction);
     }
 
     pub(crate) fn set_members(&self, members: &Arc<Members>) {

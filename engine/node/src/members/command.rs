@@ -21,8 +21,9 @@
 //! | 15 | first passwords | how many 1, each 32 |
 //! | 16 | placing | the groups that the cluster began with 2, a [`PlacingChange`] |
 //! | 17 | keep | node 2 |
+//! | 18 | split by files | the extractor 2, then the command that splits |
 //!
-//! Kinds from 7 on need [level](crate::base::level) 2, those from 12 on level 3, and 17 level 4.
+//! Kinds from 7 on need [level](crate::base::level) 2, those from 12 on level 3, and those from 17 on level 4.
 //!
 //! An address is its host as text and its port, 2 bytes; a text is its length, 2 bytes, and its UTF-8. A version, kind
 //! or field that this program does not know stops the group: to skip it would fork the replicas. The answer is one byte,
@@ -80,6 +81,8 @@ pub enum Command {
     FirstPasswords(Vec<Password>),
     /// Changes which nodes hold the groups, in a cluster that began with `founded` of them. Needs [`crate::base::level::PLACING`].
     Placing { founded: u16, change: PlacingChange },
+    /// Carries out a command that [splits](Command::splits_at), and has `extractor` found the new group. Needs `EXTRACTS`.
+    SplitByFiles { extractor: NodeId, split: Box<Command> },
 }
 
 /// An atomic change of the passwords of the user `default`.
@@ -112,6 +115,15 @@ fn put_disk(out: &mut Vec<u8>, kind: u8, node: NodeId, incarnation: u64) {
 }
 
 impl Command {
+    /// The first slot of the new group, if the command is a split that names no extractor.
+    pub(crate) fn splits_at(&self) -> Option<u16> {
+        match *self {
+            Command::Table(TableChange::Split { at, .. })
+            | Command::Placing { change: PlacingChange::Split { at, .. }, .. } => Some(at),
+            _ => None,
+        }
+    }
+
     /// Encodes the command.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
@@ -172,6 +184,11 @@ impl Command {
                 put_u16(&mut out, *founded);
                 change.put(&mut out);
             }
+            Command::SplitByFiles { extractor, split } => {
+                out.push(18);
+                put_u16(&mut out, extractor.0);
+                out.extend(split.encode());
+            }
             Command::FirstPasswords(passwords) => {
                 out.push(15);
                 put_passwords(&mut out, passwords);
@@ -180,7 +197,16 @@ impl Command {
         out
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Command, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Command, Malformed> {
+        let Some(mut fields) = bytes.strip_prefix(&[VERSION, 18]).map(Fields) else {
+            return Command::decode_plain(bytes);
+        };
+        let (extractor, split) = (fields.node()?, Box::new(Command::decode_plain(fields.0)?));
+        split.splits_at().map(|_| Command::SplitByFiles { extractor, split }).ok_or(Malformed)
+    }
+
+    /// Decodes a command that holds no other.
+    fn decode_plain(bytes: &[u8]) -> Result<Command, Malformed> {
         let mut fields = Fields(bytes);
         if fields.byte()? != VERSION {
             return Err(Malformed);
@@ -243,6 +269,10 @@ fn read_passwords(fields: &mut Fields<'_>) -> Result<Vec<Password>, Malformed> {
 pub(crate) fn level_needed(command: &[u8]) -> Level {
     match Command::decode(command) {
         Ok(Command::Keep { .. } | Command::Table(TableChange::Cancel { .. })) => CANCELLING.needs,
+        Ok(
+            Command::SplitByFiles { .. }
+            | Command::Table(TableChange::Founded { .. } | TableChange::Refound { .. }),
+        ) => crate::moves::extraction::EXTRACTS.needs,
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,

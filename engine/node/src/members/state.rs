@@ -189,6 +189,7 @@ impl Members {
             Command::Placing { founded, change } => {
                 self.change_table(founded, |members, table| members.with_placing(table, change))
             }
+            Command::SplitByFiles { extractor, split } => self.split_by_files(index, extractor, *split),
             Command::Balance(is_on) => self.set_balance(is_on),
             Command::Shards { node, incarnation, shards } => self.set_shards(node, incarnation, shards),
             Command::Setup(_) => unreachable!("its answer is no verdict"),
@@ -210,12 +211,31 @@ impl Members {
     fn with_slots(&self, table: &Table, change: &TableChange) -> Result<Table, Verdict> {
         let holders = match *change {
             TableChange::Split { at: at @ ..SLOT_COUNT, .. } => table.placing.of(table.ranges.group(at)),
+            // A change of the members may wait for the unfounded group, so its successor cannot wait for that change.
+            TableChange::Refound { group, .. } => {
+                let stays = |(node, disk): &&(NodeId, u64)| {
+                    self.node(*node)
+                        .is_some_and(|node| node.state == MemberState::Active && node.incarnation == *disk)
+                };
+                let founders =
+                    Vec::from_iter(table.founders(group).into_iter().flatten().filter(stays).copied());
+                return table.changed(change, Some(founders).filter(|founders| !founders.is_empty()));
+            }
             _ => None,
         };
         table.changed(
             change,
             self.founders(|node| holders.is_none_or(|holders| holders.voters.contains(&node))),
         )
+    }
+
+    fn split_by_files(&mut self, index: u64, extractor: NodeId, split: Command) -> Verdict {
+        let was_free = self.table.as_ref().is_none_or(|table| table.order.is_none());
+        let verdict = self.carry_out(index, split);
+        if let Some(table) = self.table.as_mut().filter(|table| was_free && table.order.is_some()) {
+            Arc::make_mut(table).leave_to(extractor);
+        }
+        verdict
     }
 
     /// Changes the table. If there is none yet, the cluster has the `founded` groups.

@@ -6,6 +6,8 @@
 //! 1. [`TableChange::Split`] or [`TableChange::Merge`] records the [`MoveOrder`].
 //! 2. The leader of the group that gives slots moves them, some at a time, and reports each step by [`TableChange::Moved`].
 //! 3. [`TableChange::Retire`] takes the empty group out. Its id is never used again.
+//!
+//! The new group of a split [by files](crate::moves::extraction) is *unfounded* at first. No slot moves before [`TableChange::Founded`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -47,6 +49,10 @@ pub enum TableChange {
     Retire { group: GroupId },
     /// Has the order of this group given up. The slots that have moved stay, and a new group without any goes. Needs `CANCELLING`.
     Cancel { from: GroupId },
+    /// Records that the replicas of the unfounded group have its first state. Needs `EXTRACTS`, as does `Refound`.
+    Founded { group: GroupId },
+    /// Retires the unfounded group, and makes an empty one in its place, on the same shard of a node with `shards`.
+    Refound { group: GroupId, shards: u16 },
 }
 
 /// The table.
@@ -60,6 +66,8 @@ pub struct Table {
     pub order: Option<MoveOrder>,
     /// That move is to be given up.
     pub is_cancelled: bool,
+    /// The only node that may begin the log of the order's new group, until that is founded.
+    pub extractor: Option<NodeId>,
     /// The nodes that hold each group.
     pub placing: Placing,
     /// The founders of the groups that splits have made.
@@ -76,6 +84,7 @@ impl Table {
             ranges: map.into(),
             order: None,
             is_cancelled: false,
+            extractor: None,
             placing: Placing::default(),
             founders: BTreeMap::new(),
             retired: BTreeSet::new(),
@@ -90,6 +99,17 @@ impl Table {
     /// All groups by ascending id, from group 0 on.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
         std::iter::once(GroupId(0)).chain(self.ranges.by_id().map(|range| range.group))
+    }
+
+    /// The new group of a split by files, until its replicas have its first state.
+    pub fn unfounded(&self) -> Option<GroupId> {
+        self.extractor.and(self.order.as_ref()).map(|order| order.to)
+    }
+
+    /// All other groups. Only these count for the health of a node.
+    pub fn founded_groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
+        let unfounded = self.unfounded();
+        self.groups().filter(move |group| Some(*group) != unfounded)
     }
 
     /// Whether a group exists. Group 0 does.
@@ -144,10 +164,7 @@ impl Table {
                 }
                 let founders = founders.filter(|_| is_free).ok_or(Verdict::Busy)?;
                 let to = self.unused_id(shards, shard).ok_or(Verdict::TooManyGroups)?;
-                all.push(GroupRange { group: to, slots: 0..0, version: RangeVersion::FIRST });
-                next.placing.found(to, &founders);
-                next.founders.insert(to, founders);
-                next.order = Some(MoveOrder { from, to, slots: at..own.end });
+                next.add_target(&mut all, MoveOrder { from, to, slots: at..own.end }, founders);
             }
             TableChange::Split { .. } => return Err(Verdict::Outdated),
             TableChange::Merge { from, to, .. } => {
@@ -162,7 +179,9 @@ impl Table {
                 next.order = Some(MoveOrder { from, to, slots });
             }
             TableChange::Moved { from, before, ref slots } => {
-                let is_due = |order: &&MoveOrder| order.from == from && self.ranges.version(from) == before;
+                let is_due = |order: &&MoveOrder| {
+                    order.from == from && self.ranges.version(from) == before && self.extractor.is_none()
+                };
                 let MoveOrder { to, .. } = self.order.as_ref().filter(is_due).ok_or(Verdict::Outdated)?;
                 for range in all.iter_mut().filter(|range| [from, *to].contains(&range.group)) {
                     let change = if range.group == from { without } else { joined };
@@ -183,17 +202,60 @@ impl Table {
                     .ok_or(Verdict::Done)?;
                 next.is_cancelled = true;
             }
+            TableChange::Founded { group } | TableChange::Refound { group, .. }
+                if self.unfounded() != Some(group) =>
+            {
+                return Err(Verdict::Outdated);
+            }
+            TableChange::Founded { .. } => next.extractor = None,
+            TableChange::Refound { group, shards } => next.refound(&mut all, group, shards, founders)?,
             TableChange::Retire { group } => {
                 let is_due =
                     |order: &mut MoveOrder| order.from == group && self.ranges.slots(group).is_empty();
                 next.order.take_if(is_due).ok_or(Verdict::Outdated)?;
-                all.retain(|range| range.group != group);
-                next.founders.remove(&group);
-                next.placing.retire(group);
-                next.retired.insert(group);
+                next.retire(&mut all, group);
             }
         }
         next.with_ranges(all)
+    }
+
+    /// Begins a split with its new group. `all` are the ranges to come.
+    fn add_target(&mut self, all: &mut Vec<GroupRange>, order: MoveOrder, founders: Founders) {
+        all.push(GroupRange { group: order.to, slots: 0..0, version: RangeVersion::FIRST });
+        self.placing.found(order.to, &founders);
+        self.founders.insert(order.to, founders);
+        self.order = Some(order);
+    }
+
+    fn retire(&mut self, all: &mut Vec<GroupRange>, group: GroupId) {
+        all.retain(|range| range.group != group);
+        self.founders.remove(&group);
+        self.placing.retire(group);
+        self.retired.insert(group);
+    }
+
+    /// Replaces the unfounded group. Neither group need take part, since no slot can have moved.
+    fn refound(
+        &mut self,
+        all: &mut Vec<GroupRange>,
+        group: GroupId,
+        shards: u16,
+        founders: Option<Founders>,
+    ) -> Result<(), Verdict> {
+        let placement = Placement { shards: shards.max(1), groups: 0 };
+        let to = self.unused_id(placement.shards, Some(placement.shard_of(group)));
+        let (to, order) = to.zip(self.order.take()).ok_or(Verdict::TooManyGroups)?;
+        self.retire(all, group);
+        self.add_target(all, MoveOrder { to, ..order }, founders.ok_or(Verdict::Busy)?);
+        self.extractor = None;
+        Ok(())
+    }
+
+    /// Leaves the new group of a split that has just begun to `extractor`, if that node is one of its founders.
+    pub(super) fn leave_to(&mut self, extractor: NodeId) {
+        let founders = self.order.as_ref().and_then(|order| self.founders(order.to));
+        self.extractor =
+            founders.into_iter().flatten().map(|(node, _)| *node).find(|node| *node == extractor);
     }
 
     /// The table with new ranges, and without an order that they fulfil.
@@ -220,7 +282,7 @@ impl Table {
 
     /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..][placing ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
     /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
-    /// A 2 in place of its 1 says that it is cancelled.
+    /// A 2 in place of its 1 says that it is cancelled, and either is greater by 2 if an extractor 2 follows the order.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_u64(&mut out, self.version);
@@ -236,10 +298,15 @@ impl Table {
         }
         put_count(&mut out, self.retired.len());
         self.retired.iter().for_each(|group| put_u16(&mut out, id_of(*group)));
-        out.push(u8::from(self.order.is_some()) + u8::from(self.is_cancelled));
+        out.push(
+            u8::from(self.order.is_some())
+                + u8::from(self.is_cancelled)
+                + 2 * u8::from(self.extractor.is_some()),
+        );
         if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
+        self.extractor.iter().for_each(|node| put_u16(&mut out, node.0));
         self.placing.put(&mut out);
         out
     }
@@ -270,10 +337,20 @@ impl Table {
             0 => None,
             _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
         };
+        let extractor = (state > 2).then(|| fields.node()).transpose()?;
         let (ranges, placing) = (Ranges::listed(all).ok_or(Malformed)?, Placing::read(fields)?);
         // Ranges that have never changed need no list.
         let ranges = if version == 0 { Table::founded(ranges.groups().into()).ranges } else { ranges };
-        Ok(Table { version, ranges, order, is_cancelled: state == 2, placing, founders, retired })
+        Ok(Table {
+            version,
+            ranges,
+            order,
+            is_cancelled: matches!(state, 2 | 4),
+            extractor,
+            placing,
+            founders,
+            retired,
+        })
     }
 }
 
@@ -282,7 +359,7 @@ impl TableChange {
     pub(super) fn founded(&self) -> u16 {
         match *self {
             TableChange::Split { founded, .. } | TableChange::Merge { founded, .. } => founded,
-            TableChange::Moved { .. } | TableChange::Retire { .. } | TableChange::Cancel { .. } => 0,
+            _ => 0,
         }
     }
 
@@ -298,6 +375,8 @@ impl TableChange {
             }
             TableChange::Retire { group } => put_all(out, [4, id_of(group)]),
             TableChange::Cancel { from } => put_all(out, [5, id_of(from)]),
+            TableChange::Founded { group } => put_all(out, [6, id_of(group)]),
+            TableChange::Refound { group, shards } => put_all(out, [7, id_of(group), shards]),
         }
     }
 
@@ -317,6 +396,8 @@ impl TableChange {
             },
             4 => TableChange::Retire { group: read_id(fields)? },
             5 => TableChange::Cancel { from: read_id(fields)? },
+            6 => TableChange::Founded { group: read_id(fields)? },
+            7 => TableChange::Refound { group: read_id(fields)?, shards: fields.u16()? },
             _ => return Err(Malformed),
         })
     }
@@ -399,6 +480,31 @@ mod tests {
         // Group 4 is the next one of the second shard.
         assert_eq!(table.order, Some(MoveOrder { from: GroupId(1), to: GroupId(4), slots: 100..SLOT_COUNT }));
         assert!(table.is_retired(GroupId(2)) && !table.has(GroupId(2)) && !table.is_retired(GroupId(3)));
+    }
+
+    #[test]
+    fn no_slot_moves_to_an_unfounded_group_and_only_such_a_group_is_replaced() {
+        let (founded, refound) = (
+            TableChange::Founded { group: GroupId(2) },
+            TableChange::Refound { group: GroupId(2), shards: 2 },
+        );
+        let mut unfounded = Table::founded(1);
+        change(&mut unfounded, &split(8000));
+        unfounded.leave_to(NodeId(2));
+        assert_eq!(unfounded.unfounded(), None, "that node is no founder");
+        unfounded.leave_to(NodeId(1));
+        assert_eq!(change(&mut unfounded, &moved(1, 0, 8000..SLOT_COUNT)), Verdict::Outdated);
+        assert_eq!(change(&mut unfounded, &TableChange::Cancel { from: GroupId(1) }), Verdict::Done);
+        assert_eq!(Vec::from_iter(unfounded.founded_groups()), [GroupId(0), GroupId(1)]);
+        for (first, second, to) in [(&founded, &refound, 2), (&refound, &founded, 4)] {
+            let table = &mut unfounded.clone();
+            assert_eq!([first, second].map(|next| change(table, next)), [Verdict::Done, Verdict::Outdated]);
+            assert_eq!(
+                (table.order.as_ref().map(|order| order.to.0), table.extractor, table.is_cancelled),
+                (Some(to), None, true)
+            );
+            assert_eq!(table.is_retired(GroupId(2)), to == 4);
+        }
     }
 
     #[test]

@@ -230,6 +230,7 @@ metrics! {
         files_plain_bytes: Gauge, "about the size that they would have without compression";
         flushed_bytes_total: Counter, "bytes of the files that flushes have written";
         compacted_bytes_total: Counter, "bytes of the files that compactions have written";
+        extracted_bytes_total: Counter, "bytes of the files on which splits have founded their new groups";
         compaction_debt_bytes: Gauge, "bytes that running and due compactions have still to read, before compression";
         sorted_runs_max: Greatest, "the most runs of sorted files that a group has. Above 20 writers are slowed";
         writes_slowed_us_total: Counter, "time for which leaders took no writes, so that flushes and compactions keep up. If this grows steadily, the disk or the cores are the limit";

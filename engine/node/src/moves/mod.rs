@@ -20,8 +20,10 @@
 //! |---|---|
 //! | `steps.rs` | the messages and their answers |
 //! | `mover.rs` | one step |
+//! | `extraction.rs` | the one step of a large split, whose keys travel as files |
 //! | this one | when a shard begins a step, and its pace |
 
+pub(crate) mod extraction;
 mod mover;
 pub mod steps;
 
@@ -33,6 +35,7 @@ use net::level::Level;
 pub use mover::{Cargo, Mover};
 pub use steps::Move;
 
+use crate::directory::Directory;
 use crate::members::Table;
 use crate::request::Sponsor;
 use crate::transactions::Transactions;
@@ -50,16 +53,18 @@ impl Driver {
     pub fn follow(
         &mut self,
         transactions: &mut Transactions,
+        directory: &Arc<Directory>,
         (table, leads): (&Arc<Table>, bool),
         (level, age_ms): (Level, u64),
         cargo: impl Cargo,
     ) {
         self.shared.level.set(Some(level));
-        self.shared.table_version.set(leads.then_some(table.version));
+        self.shared.table.replace(leads.then(|| Arc::clone(table)));
         if leads && transactions.link(self.number).is_none() {
-            let (shared, table) = (Rc::clone(&self.shared), Arc::clone(table));
+            let (shared, directory, table) =
+                (Rc::clone(&self.shared), Arc::clone(directory), Arc::clone(table));
             self.number = transactions.start(age_ms, Sponsor::Cluster, async move |link| {
-                mover::advance(&link, &shared, &table, &cargo).await
+                mover::advance(&link, &shared, (&directory, &table), &cargo).await
             });
         }
     }

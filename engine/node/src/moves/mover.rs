@@ -1,7 +1,8 @@
 //! One step of a move, as the shard takes it that leads the source group.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use net::steps::{Claim, StepAction, TransactionId};
 use raft::GroupId;
 
 use super::steps::{FINER_STEPS, Holdings, Left, Move, SAME_TIME_MS};
+use crate::directory::Directory;
 use crate::members::{Command, MoveOrder, Table, TableChange};
 use crate::request::Kind;
 use crate::transactions::commit::{self, Verdict, Writes};
@@ -62,17 +64,36 @@ pub trait Cargo: 'static {
 pub(super) struct Shared {
     /// The cluster's feature level.
     pub(super) level: Cell<Option<Level>>,
-    /// The version of the table, while the shard leads the source group. A step of another version ends.
-    pub(super) table_version: Cell<Option<u64>>,
+    /// The shard's table, while it leads the source group.
+    pub(super) table: RefCell<Option<Arc<Table>>>,
+    /// The last group for which an extraction has begun. None gets a second.
+    pub(super) extracted_for: Cell<Option<GroupId>>,
     /// The bytes of the last round, until the pace allows them.
     pub(super) unpaced_bytes: Cell<u64>,
 }
 
+/// When rounds are copied, which says how many.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Copying {
+    /// Before the lock: all keys of a step, and then [`CATCHING_ROUNDS`] at most.
+    Step,
+    /// Before the lock: all changes since an extract. The source group gives up if they are too many.
+    AfterExtract,
+    /// All that is left.
+    Locked,
+}
+
 /// Takes the next step of the table's order.
-pub(super) async fn advance(link: &Link, shared: &Shared, table: &Table, cargo: &impl Cargo) {
+pub(super) async fn advance(
+    link: &Link,
+    shared: &Shared,
+    (directory, table): (&Directory, &Table),
+    cargo: &impl Cargo,
+) {
     let Some(order) = &table.order else { return };
     link.begin_anew();
-    let mut mover = Mover { link, shared, table, order, id: link.id.get(), rounds: [0; 2], shift_ms: 0 };
+    let mut mover =
+        Mover { link, shared, directory, table, order, id: link.id.get(), rounds: [0; 2], shift_ms: 0 };
     if let Err(trouble) = mover.step(cargo).await {
         tracing::debug!(?order, ?trouble, "a step of a slot move has failed");
         link.begin_anew();
@@ -81,15 +102,17 @@ pub(super) async fn advance(link: &Link, shared: &Shared, table: &Table, cargo: 
 
 /// One step under way.
 pub struct Mover<'m> {
-    link: &'m Link,
-    shared: &'m Shared,
-    table: &'m Table,
+    pub(super) link: &'m Link,
+    pub(super) shared: &'m Shared,
+    pub(super) directory: &'m Directory,
+    /// The table with which it began.
+    pub(super) table: &'m Table,
     /// The move that it belongs to.
     pub order: &'m MoveOrder,
     /// The id of its messages.
     pub id: TransactionId,
     /// The last round of the export, and the last one that had records.
-    rounds: [u64; 2],
+    pub(super) rounds: [u64; 2],
     /// How much later the time of the target group is.
     pub shift_ms: i64,
 }
@@ -109,6 +132,9 @@ impl Mover<'_> {
     }
 
     async fn step(&mut self, cargo: &impl Cargo) -> Result<(), Trouble> {
+        if let Some(extractor) = self.table.extractor {
+            return self.found_target(cargo, extractor).await;
+        }
         let (&MoveOrder { from, to, .. }, ranges) = (self.order, &self.table.ranges);
         let [source, target] = self.look().await?;
         if source.version == ranges.version(from).next() {
@@ -167,13 +193,14 @@ impl Mover<'_> {
     }
 
     /// Copies the next slots, and hands them over.
-    async fn move_some<C: Cargo>(
+    async fn move_some(
         &mut self,
-        cargo: &C,
+        cargo: &impl Cargo,
         source: &Holdings,
         target: &Holdings,
     ) -> Result<(), Trouble> {
         let &MoveOrder { from, to, .. } = self.order;
+        runtime::mark!("moving.step");
         let (slots, with_keyless) = (self.next_slots(source, target), target.slots.is_empty());
         let take = Move::Take {
             version: target.version,
@@ -185,9 +212,20 @@ impl Mover<'_> {
             (to, take),
         ])
         .await?;
-        let can_move = self.copy(cargo, CATCHING_ROUNDS).await?;
+        self.hand_over(cargo, slots, Copying::Step).await
+    }
+
+    /// Copies what the target group lacks of `slots`, and gives them to it.
+    pub(super) async fn hand_over<C: Cargo>(
+        &mut self,
+        cargo: &C,
+        slots: Range<u16>,
+        ahead: Copying,
+    ) -> Result<(), Trouble> {
+        let &MoveOrder { from, to, .. } = self.order;
+        let can_move = self.copy(cargo, ahead).await?;
         self.lock().await?;
-        if can_move && self.copy(cargo, u32::MAX).await? {
+        if can_move && self.copy(cargo, Copying::Locked).await? {
             return self.cut_over(cargo, slots).await;
         }
         runtime::mark!("moving.given_up");
@@ -211,10 +249,24 @@ impl Mover<'_> {
         if is_below { left.start..left.start + count } else { left.end.saturating_sub(count)..left.end }
     }
 
+    /// The shard's table. A step fails once that has changed by more than the founding of its target group.
+    pub(super) fn present_table(&self) -> Result<Arc<Table>, Trouble> {
+        let is_same = |present: &Arc<Table>| {
+            let is_founded = self.table.extractor.is_some()
+                && present.order == self.table.order
+                && present.extractor.is_none();
+            present.version == self.table.version + u64::from(is_founded)
+        };
+        self.shared.table.borrow().clone().filter(is_same).ok_or(Trouble::Lost)
+    }
+
     /// Sends each group its step, and returns the answers if all are a yes.
-    async fn ask<const N: usize>(&self, steps: [(GroupId, Move<'_>); N]) -> Result<[Vec<u8>; N], Trouble> {
+    pub(super) async fn ask<const N: usize>(
+        &self,
+        steps: [(GroupId, Move<'_>); N],
+    ) -> Result<[Vec<u8>; N], Trouble> {
         let link = self.link;
-        (self.shared.table_version.get() == Some(self.table.version)).then_some(()).ok_or(Trouble::Lost)?;
+        self.present_table()?;
         for (group, step) in &steps {
             step.as_step(self.id, |step| link.coordinator.send(link.ticket(*group), step, RangeVersion::ANY));
         }
@@ -223,22 +275,22 @@ impl Mover<'_> {
     }
 
     /// Proposes a command that is no step. Its effect shows in the next step.
-    async fn write(&self, group: GroupId, command: Vec<u8>) -> Result<(), Trouble> {
+    pub(super) async fn write(&self, group: GroupId, command: Vec<u8>) -> Result<(), Trouble> {
         self.link.coordinator.request(self.link.ticket(group), Kind::Write, RangeVersion::ANY, command);
         self.link.answers(|_| true).await;
         Ok(())
     }
 
-    async fn look(&self) -> Result<[Holdings; 2], Trouble> {
+    pub(super) async fn look(&self) -> Result<[Holdings; 2], Trouble> {
         let [source, target] = self.ask([(self.order.from, Move::Look), (self.order.to, Move::Look)]).await?;
         Ok([Holdings::decode(&source).ok_or(MALFORMED)?, Holdings::decode(&target).ok_or(MALFORMED)?])
     }
 
-    /// Copies until nothing is left, or for `catching_max` rounds once all keys have been sent. False: some keys cannot move.
-    async fn copy(&mut self, cargo: &impl Cargo, catching_max: u32) -> Result<bool, Trouble> {
-        let (bytes_max, is_locked) = (self.link.coordinator.piece_bytes / 2, catching_max == u32::MAX);
+    /// Copies rounds of records. False: some keys cannot move.
+    async fn copy(&mut self, cargo: &impl Cargo, copying: Copying) -> Result<bool, Trouble> {
+        let (bytes_max, is_locked) = (self.link.coordinator.piece_bytes / 2, copying == Copying::Locked);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
-        while catching < catching_max {
+        while copying != Copying::Step || catching < CATCHING_ROUNDS {
             self.rounds[0] += 1;
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;

@@ -38,9 +38,12 @@ pub enum Move<'a> {
     Take { version: RangeVersion, slots: Range<u16>, outlives_flush: bool },
     /// A read that answers what is [`Left`], and about `bytes` of records. Rounds count from 1.
     Export { round: u64, bytes: usize },
+    /// A read in place of the first exports, when the keys travel in an extract. From the first one on, an export has only what changes.
+    /// Something is [`Left::Unsent`] until the extract may be made. It counts as a round of the export.
+    Survey { round: u64 },
     /// Stores records, whose deadlines are `shift_ms` later in this group. Rounds count from 1.
     Fill { round: u64, shift_ms: i64, records: &'a [u8] },
-    /// A read of the application's own. It begins with the number 5, or with one from 7 on.
+    /// A read of the application's own. It begins with the number 5, with 7 to 9, or with one from 11 on.
     Own(&'a [u8]),
 }
 
@@ -60,6 +63,7 @@ impl<'a> Move<'a> {
                 put_slots(out, slots);
             }
             Move::Export { round, bytes } => put_numbers(out, [3, round, bytes as u64]),
+            Move::Survey { round } => put_numbers(out, [10, round]),
             Move::Fill { round, shift_ms, records } => {
                 put_numbers(out, [4, round, shift_ms.cast_unsigned()]);
                 out.extend_from_slice(records);
@@ -91,6 +95,7 @@ impl<'a> Move<'a> {
                 shift_ms: pack.number::<u64>()?.cast_signed(),
                 records: pack.0,
             },
+            10 => Move::Survey { round: pack.number()? },
             _ => Move::Own(bytes),
         })
     }

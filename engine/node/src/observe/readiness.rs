@@ -40,7 +40,7 @@ pub(crate) fn lacks_nothing(directory: &Directory, now: Time) -> bool {
 }
 
 fn groups(directory: &Directory) -> impl Iterator<Item = GroupId> + use<> {
-    directory.table().groups()
+    directory.table().founded_groups()
 }
 
 /// The groups whose replica on this node lacks data.

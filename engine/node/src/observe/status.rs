@@ -107,7 +107,7 @@ impl EngineStatus {
     fn by_table(directory: &Directory, table: &Table) -> EngineStatus {
         let cluster = directory.nodes.cluster();
         let missing = Missing::of(directory);
-        let groups = table.groups().filter_map(|id| group_status(directory, id));
+        let groups = table.founded_groups().filter_map(|id| group_status(directory, id));
         let members = directory.members();
         let supports = |node: &crate::members::Node| {
             let release = members.release(node, directory.nodes.boot(node.node));

@@ -211,6 +211,11 @@ impl Host<'_> {
         self.peers.wall_time(self.turn.now).map(|wall| wall.ms)
     }
 
+    /// What the node's shards share.
+    pub fn directory(&self) -> &Arc<Directory> {
+        &self.turn.directory
+    }
+
     /// The table of groups that is in force on this shard.
     pub fn table(&self) -> &Arc<Table> {
         self.groups.table()

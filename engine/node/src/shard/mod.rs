@@ -647,6 +647,7 @@ impl<D: Disk> Shard<D> {
         while let Some(replica) = store.destroy_retired(turn, log, groups) {
             peers.forget_replica(replica);
         }
+        store.review_extraction(turn, log, peers, groups);
         store.review(turn, log, groups);
         let mut placer = Placer { turn, peers, groups };
         placer.review_backlog();

@@ -42,6 +42,8 @@ pub struct ShardSettings {
     pub entry_bytes_max: usize,
     /// A transaction finds its keys ahead where it can. In some simulated lives it always waits for the next one.
     pub fetches_ahead: bool,
+    /// A split of this many bytes travels as files. It needs a flush, so this is a quarter of the bytes between two of those.
+    pub(crate) extract_bytes_min: u64,
     /// The memory budget of the process, for all shards together.
     pub memory_bytes: u64,
     /// A checkpoint is due after this many bytes of log.

@@ -219,6 +219,15 @@ impl<D: Disk> Node<D> {
         }
     }
 
+    /// Has splits of any size travel as files. It is called before the first visit.
+    pub fn extract_all(&mut self) {
+        for slot in &mut self.shards {
+            if let Stage::Opening(settings, _) = &mut slot.stage {
+                settings.extract_bytes_min = 0;
+            }
+        }
+    }
+
     /// Has compactions end their files at this size. It is called before the first visit.
     pub fn set_file_bytes(&mut self, bytes: u64) {
         for slot in &mut self.shards {

@@ -171,6 +171,7 @@ impl Config {
             deadline_us: u64::try_from(self.options.deadline.as_micros()).unwrap_or(u64::MAX),
             entry_bytes_max: crate::request::origin::REQUEST_BYTES_MAX,
             fetches_ahead: true,
+            extract_bytes_min: budget.snapshot_after_bytes / 4,
             units_per_look: runtime::pulse::UNITS_PER_LOOK,
             memory_bytes: budget.memory_bytes,
             snapshot_after_bytes: budget.snapshot_after_bytes,

@@ -316,6 +316,14 @@ impl App for Kv {
         Some((self.counts.slots(), self.counts.bytes_by_slot()))
     }
 
+    fn sieve(
+        &self,
+        id: net::steps::TransactionId,
+        slots: std::ops::Range<u16>,
+    ) -> Option<Box<dyn snapshot::Sieve>> {
+        Some(Box::new(super::moving::SlotSieve::new(id, slots)))
+    }
+
     fn take_traffic(&self) -> Traffic {
         self.group.script_samples.review()
     }

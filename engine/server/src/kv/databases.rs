@@ -289,6 +289,15 @@ impl Databases {
         }
     }
 
+    /// What a new group needs for an extract of this one: the time, the spaces, and the numbers that were drawn.
+    pub(super) fn for_extract(&self) -> Databases {
+        Databases::of_excerpt(Excerpt {
+            first_due: Position::END,
+            first_field: FirstField::NONE,
+            ..self.excerpt()
+        })
+    }
+
     /// Takes the changes of the worker that has had some partitions. The time advances only as the bundles are joined.
     pub(super) fn merge(&mut self, other: &Excerpt, partitions: std::ops::Range<usize>) {
         if !runtime::mutant!("round.deadline_lost") {

@@ -194,6 +194,9 @@ impl Kv {
         if before == after {
             return;
         }
+        if let Some(export) = self.group.export.get_mut().as_mut().filter(|_| before.id != after.id) {
+            export.note_disowned(before.id);
+        }
         self.move_field_deadline(map_key, before.field_deadline, after.field_deadline);
         if after == Owned::default() {
             return self.store.delete(&owner_key(map_key));

@@ -63,6 +63,8 @@ pub use timed::{Damage, Rates, Silent, Timing};
 #[derive(Clone, Default)]
 pub struct SimDisk {
     machine: Rc<RefCell<Machine>>,
+    /// See [`SimDisk::beside`].
+    neighbours: Rc<[SimDisk]>,
 }
 
 /// An open file of a [`SimDisk`].
@@ -85,7 +87,20 @@ impl SimDisk {
 
     /// An independent copy: bytes, names, what is durable. Held operations are in flight in the copy too, for ever.
     pub fn image(&self) -> SimDisk {
-        SimDisk { machine: Rc::new(RefCell::new(self.machine.borrow().clone())) }
+        SimDisk { machine: Rc::new(RefCell::new(self.machine.borrow().clone())), ..SimDisk::default() }
+    }
+
+    /// The same disk, which also opens the files of `neighbours`. It reads such a file as it was then, at once and without a fault.
+    #[must_use]
+    pub fn beside(&self, neighbours: &[SimDisk]) -> SimDisk {
+        SimDisk { neighbours: neighbours.into(), ..self.clone() }
+    }
+
+    fn open_beside(&self, path: &Path) -> Option<SimFile> {
+        let (bytes, copy) = (self.neighbours.iter().find_map(|disk| disk.bytes(path))?, SimDisk::new());
+        copy.put(path, &bytes);
+        let machine = copy.machine.borrow();
+        Some(copy.opened(&machine, path, machine.lookup(path).ok()?))
     }
 
     /// Power failure and restart. What is not durable survives by sectors and names, by `seed`.
@@ -263,8 +278,8 @@ impl Disk for SimDisk {
         self.take_time(Cost::Read).await?;
         let machine = self.machine.borrow();
         machine.powered()?;
-        let inode = machine.lookup(path)?;
-        Ok(self.opened(&machine, path, inode))
+        let own = machine.lookup(path).map(|inode| self.opened(&machine, path, inode));
+        own.or_else(|error| self.open_beside(path).ok_or(error))
     }
 
     async fn create(&self, path: &Path, file_bytes: u64) -> io::Result<SimFile> {

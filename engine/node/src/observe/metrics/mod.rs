@@ -26,7 +26,7 @@ fn of_node(directory: &Directory) -> Section {
         };
     }
     let table = directory.table();
-    let groups = || table.groups().filter_map(|id| directory.groups.get(id));
+    let groups = || table.founded_groups().filter_map(|id| directory.groups.get(id));
     let that_are = |standing: Standing| groups().filter(|group| group.standing == standing).count() as u64;
     let stopped = |id: &GroupId| directory.groups.members(*id).stopped.is_some();
     let differs = |id: GroupId| Some((u64::from(id.0), directory.groups.members(id).differs_at?.0));
@@ -81,7 +81,7 @@ fn of_node(directory: &Directory) -> Section {
 fn lag_entries(directory: &Directory) -> u64 {
     let lag =
         |group| Some(directory.groups.newest(group).0.saturating_sub(directory.groups.get(group)?.applied.0));
-    directory.table().groups().filter_map(lag).max().unwrap_or(0)
+    directory.table().founded_groups().filter_map(lag).max().unwrap_or(0)
 }
 
 fn micros(time: Duration) -> u64 {

@@ -340,6 +340,7 @@ impl ClusterDriver {
                         + if self.awaits_level(turn) { REVIEW_INTERVAL / 10 } else { REVIEW_INTERVAL };
                 }
             }
+            reconfiguring::report_founded(Intake { turn, log, peers, groups });
             let balancing = if turn.shard == 0 {
                 self.balancing.review(turn, peers, groups, &members)
             } else {

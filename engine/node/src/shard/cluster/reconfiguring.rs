@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use raft::{Change, ChangeError, EntryId, FollowerStatus, GroupId, NodeId};
+use raft::{Change, ChangeError, EntryId, FollowerStatus, GroupId, Index, NodeId};
 use runtime::Disk;
 
 use crate::members::{
     Command, Follower, Holders, MemberState, Members, Node, PlacedStep, PlacingChange, Situation,
-    is_as_wanted, is_done_with, placed_step, reconcile,
+    TableChange, is_as_wanted, is_done_with, placed_step, reconcile,
 };
 use crate::shard::groups::Groups;
 use crate::shard::groups::Replica;
@@ -119,6 +119,27 @@ fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) 
         intake.propose_to_members(&Command::Placing { founded: 0, change });
     }
     true
+}
+
+/// Tells group 0 that the unfounded group is founded, if it is led here. A quorum has then caught up, and so has each fit follower: one that
+/// has not could not take over from this leader.
+pub(super) fn report_founded<D: Disk>(mut intake: Intake<'_, D>) {
+    let Some(group) = intake.groups.table().unfounded().filter(|group| intake.groups.leads(*group)) else {
+        return;
+    };
+    let Some(number) = intake.groups.number_of(group) else { return };
+    let (replica, peers) = (&mut intake.groups[number], &*intake.peers);
+    let (raft, followers) = (replica.raft(), replica.raft().status().followers);
+    let voters = || followers.iter().filter(|of| !of.learner);
+    let stands = |of: &&FollowerStatus| of.stands && of.matched > Index::ZERO;
+    let is_fit =
+        |node| peers.for_group(node, group).is_some_and(|link| peers.is_up(link) && !peers.is_unfit(link));
+    let is_founded = raft.term_at(raft.committed()) == Some(raft.term())
+        && 2 * (voters().filter(stands).count() + 1) > voters().count() + 1
+        && voters().all(|of| stands(&of) || !is_fit(of.node));
+    if is_founded && replica.as_leader().may_report(intake.turn.now, REPEAT_AFTER) {
+        intake.propose_to_members(&Command::Table(TableChange::Founded { group }));
+    }
 }
 
 /// The followers whose disks were replaced since this leader met them. They leave and join again, because the

@@ -310,6 +310,10 @@ impl Groups {
     }
 
     /// An empty state machine for `group`.
+    pub(super) fn machines(&self) -> &Machines {
+        &self.machines
+    }
+
     pub(super) fn new_machine(&self, group: GroupId) -> Machine {
         self.machines.make(group)
     }

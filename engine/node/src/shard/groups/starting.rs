@@ -133,6 +133,11 @@ impl Groups {
         self.table.founders(group).or(self.founders.as_ref()).expect("the cluster has formed")
     }
 
+    /// Whether this node's disk is one of a group's first voters.
+    pub(in crate::shard) fn is_founder(&self, turn: &Turn, group: GroupId) -> bool {
+        self.founders_of(group).contains(&(turn.node(), turn.settings.incarnation))
+    }
+
     /// Starts one replica, with the founders of its group as the voters. Its log or checkpoint has the later configurations.
     fn start_replica(
         &mut self,
@@ -141,8 +146,11 @@ impl Groups {
         is_preferred: bool,
     ) -> usize {
         let (group, founders) = (known.group, self.founders_of(known.group));
-        let founded = founders.contains(&(turn.node(), turn.settings.incarnation));
-        let restored = restored(known, &Vec::from_iter(founders.iter().map(|(node, _)| *node)), founded);
+        let founded = self.is_founder(turn, group);
+        // An empty replica must not lead a group whose log may begin with an extract.
+        let may_lead = founded
+            && (self.table.unfounded() != Some(group) || runtime::mutant!("extract.empty_replica_leads"));
+        let restored = restored(known, &Vec::from_iter(founders.iter().map(|(node, _)| *node)), may_lead);
         let config = match self.replicas.last().map(Replica::config) {
             Some(shared) if **shared == restored.config => Rc::clone(shared),
             _ => Rc::new(restored.config.clone()),

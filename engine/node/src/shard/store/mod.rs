@@ -14,13 +14,17 @@
 //! | `blocks.rs`, `maintenance.rs` | loads blocks into the cache; runs the state machines' maintenance |
 //! | `scrub.rs` | verifies all files at intervals |
 //! | `transfers/` | snapshots to and from peers, and reads for backups |
+//! | `extracts.rs` | writes the files on which a split founds its new group |
+//! | `installing.rs` | puts a peer's snapshot or an extract in place of a replica's state |
 //! | `restore.rs` | opens the checkpoints at a start |
 
 mod blocks;
 mod checkpoints;
 mod compactor;
+mod extracts;
 mod files;
 mod group_files;
+mod installing;
 mod maintenance;
 mod mutants;
 mod plan;
@@ -53,6 +57,7 @@ use crate::request::files::{Asker, FilesRequest};
 use crate::shard::message::{StepId, StepResult};
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
+use extracts::{ExtractJob, Extracts};
 use files::Files;
 pub(crate) use restore::{ServingLimits, open_snapshots};
 use scrub::{Scrub, Scrubbed};
@@ -64,6 +69,7 @@ pub(super) struct Store<D: Disk> {
     blocks: Blocks,
     scrub: Scrub,
     transfers: Transfers<D>,
+    extracts: Extracts<D>,
     measurements: Spawner<Option<u64>>,
 }
 
@@ -74,6 +80,7 @@ pub(super) enum StoreJob<D: Disk> {
     Loaded(BlocksLoaded),
     Scrubbed(Scrubbed),
     Transfer(Box<TransferJob<D>>),
+    Extract(Box<ExtractJob<D>>),
     /// This many unused files were deleted.
     Deleted(usize),
     /// The free bytes of the disk, if it tells them.
@@ -108,6 +115,7 @@ impl<D: Disk> Store<D> {
                 jobs.map(|done| StoreJob::Flushed(Box::new(done))),
                 jobs.map(StoreJob::Compactor),
             ),
+            extracts: Extracts::new(jobs.map(|job| StoreJob::Extract(Box::new(job)))),
             blocks: Blocks::new(turn.now, jobs.map(StoreJob::Loaded)),
             scrub: Scrub::new(turn, jobs.map(StoreJob::Scrubbed)),
             measurements: jobs.map(StoreJob::Measured),
@@ -144,6 +152,10 @@ impl<D: Disk> Store<D> {
             StoreJob::Transfer(job) => {
                 let (transfers, mut context) = self.transfers(turn, log, peers, groups);
                 transfers.finish_job(&mut context, *job);
+            }
+            StoreJob::Extract(job) => {
+                let checkpoints = &mut self.checkpoints;
+                self.extracts.finish_job(&mut Context { turn, log, peers, groups, checkpoints }, *job);
             }
             StoreJob::Deleted(count) => {
                 self.checkpoints.note_deleted(turn);
@@ -201,24 +213,40 @@ impl<D: Disk> Store<D> {
             let (transfers, mut context) = self.transfers(turn, log, peers, groups);
             transfers.advance(&mut context, is_connected);
         }
+        if self.extracts.is_resting() {
+            self.extracts.advance(&mut Context {
+                turn,
+                log,
+                peers,
+                groups,
+                checkpoints: &mut self.checkpoints,
+            });
+        }
     }
 
-    /// Publishes the size of each group for the balancer. The files stand in for keys that were not weighed since the start.
+    /// Takes this shard's next step in an extraction.
+    pub(super) fn review_extraction(
+        &mut self,
+        turn: &mut Turn,
+        log: &mut ShardLog<D>,
+        peers: &Peers,
+        groups: &mut Groups,
+    ) {
+        self.extracts.review(&mut Context { turn, log, peers, groups, checkpoints: &mut self.checkpoints });
+    }
+
+    /// Publishes the size of each group for the balancer and for splits. The files stand in for keys that were not weighed since the start.
     pub(super) fn publish_sizes(&self, turn: &Turn, groups: &Groups) {
-        if turn.directory.is_measured.load(std::sync::atomic::Ordering::Relaxed)
-            || groups.table().placing.is_placed()
-        {
-            for (group, router) in groups.routers() {
-                let own = || {
-                    let dataset = groups[groups.number_of(group)?].dataset();
-                    let files = (!dataset.is_weighed)
-                        .then(|| self.checkpoints.files().folder().manifest(group))
-                        .flatten();
-                    Some(dataset.bytes.max(files.map_or(0, |files| files.plain_bytes())))
-                };
-                let bytes = router.guest().map(|guest| guest.bulletin.bytes).or_else(own);
-                turn.directory.groups.publish_bytes(group, bytes.unwrap_or(0));
-            }
+        for (group, router) in groups.routers() {
+            let own = || {
+                let dataset = groups[groups.number_of(group)?].dataset();
+                let files = (!dataset.is_weighed)
+                    .then(|| self.checkpoints.files().folder().manifest(group))
+                    .flatten();
+                Some(dataset.bytes.max(files.map_or(0, |files| files.plain_bytes())))
+            };
+            let bytes = router.guest().map(|guest| guest.bulletin.bytes).or_else(own);
+            turn.directory.groups.publish_bytes(group, bytes.unwrap_or(0));
         }
     }
 

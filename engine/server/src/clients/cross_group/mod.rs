@@ -142,7 +142,13 @@ impl CrossGroup {
         self.context.tuning.update(|tuning| Tuning { level, ..tuning });
         let leads = host.table().order.as_ref().is_some_and(|order| host.leads(order.from));
         let age_ms = leads.then(|| host.unix_ms()).flatten().unwrap_or(self.wall_ms);
-        self.mover.follow(&mut self.transactions, (host.table(), leads), (level, age_ms), Keys);
+        self.mover.follow(
+            &mut self.transactions,
+            host.directory(),
+            (host.table(), leads),
+            (level, age_ms),
+            Keys,
+        );
     }
 
     /// Lets a slot move go on that waits for its pace, and returns whether it has.

@@ -12,6 +12,7 @@ use redis::{Expires, Keyspace, StoredScripts, Value};
 
 use super::steps::{Record, Sums};
 use crate::kv::counts::Counts;
+use crate::kv::databases::Databases;
 use crate::kv::expiry::ColdBlocks;
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
@@ -46,6 +47,20 @@ pub(super) struct Flushes {
 }
 
 impl Inflow {
+    /// The keys of an extract, which come from a group with these databases.
+    pub(super) fn extracted(id: TransactionId, counts: Counts, source: &Databases) -> Inflow {
+        Inflow {
+            id,
+            round: 0,
+            prepared_by: TransactionId::default(),
+            first_due: source.first_due,
+            first_field_ms: source.first_field.ms,
+            counts,
+            is_estimate: false,
+            flushes: Some(Flushes { filled: u16::MAX, awaited: 0 }),
+        }
+    }
+
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         [self.id, self.prepared_by].into_iter().for_each(|id| id.put(out));
         put_numbers(out, [self.round, self.first_due.cursor(), self.first_field_ms]);

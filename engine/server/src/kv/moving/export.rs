@@ -10,6 +10,7 @@ use net::steps::answers::{NEVER, YES};
 use redis::{DATABASES, Parts, Usage, Value};
 
 use super::steps::Record;
+use super::survey::Survey;
 use crate::kv::hash::Position;
 use crate::kv::machine::Kv;
 use node::moves::steps::{FINER_STEPS, Left};
@@ -40,6 +41,8 @@ pub(in crate::kv) struct Export {
     flushed: BTreeSet<u8>,
     /// Whether the libraries and the scripts are to be sent. `None`: the other group has its own.
     due_code: Option<[bool; 2]>,
+    /// `Some`: the keys travel in an extract, so all count as walked.
+    pub(super) survey: Option<Survey>,
 }
 
 impl Export {
@@ -55,9 +58,11 @@ impl Export {
         let is_behind = db < self.db || db == self.db && self.walked.as_ref().is_some_and(is_walked);
         if is_behind
             && self.slots.contains(&position.slot())
+            && !self.is_spent()
             && !runtime::mutant!("moving.key_not_sent_again")
         {
-            self.changed.insert((db, key.to_vec()));
+            let is_new = self.changed.insert((db, key.to_vec()));
+            self.survey.iter_mut().for_each(|survey| survey.count_notes(is_new.into()));
         }
     }
 
@@ -65,9 +70,37 @@ impl Export {
     #[cold]
     pub(in crate::kv) fn note_part(&mut self, id: u64, number: u64) {
         let is_sent = self.keys.contains_key(&id) && self.unsent.get(&id).is_none_or(|next| number < *next);
-        if is_sent && !runtime::mutant!("moving.part_not_sent_again") {
-            self.changed_parts.insert((id, number));
+        if is_sent && !self.is_spent() && !runtime::mutant!("moving.part_not_sent_again") {
+            let is_new = self.changed_parts.insert((id, number));
+            self.survey.iter_mut().for_each(|survey| survey.count_notes(is_new.into()));
         }
+    }
+
+    /// Notes that a large value has left its key. It is sent whole if it comes back, since an extract may have been made in between.
+    #[cold]
+    pub(in crate::kv) fn note_disowned(&mut self, id: u64) {
+        if self.survey.is_some() && !runtime::mutant!("extract.keeps_disowned_value") {
+            self.forget(id);
+        }
+    }
+
+    /// Counts a large value as sent, since the extract will have it. False: it does already, or its key has changed.
+    pub(super) fn add_extracted(&mut self, db: u8, key: &[u8], id: u64) -> bool {
+        let key = (db, key.to_vec());
+        let is_new = !self.changed.contains(&key)
+            && !runtime::mutant!("extract.parts_not_noted")
+            && self.keys.insert(id, key.clone()).is_none();
+        self.ids.extend(is_new.then_some((key, id)));
+        is_new
+    }
+
+    fn is_spent(&self) -> bool {
+        self.survey.as_ref().is_some_and(Survey::is_spent)
+    }
+
+    /// Whether a round of the step `id` is the last one or the next.
+    fn is_due(&self, id: TransactionId, round: u64) -> bool {
+        self.id == id && matches!(round.checked_sub(self.round), Some(0 | 1)) && !self.is_spent()
     }
 
     /// Notes that the libraries or the scripts have changed.
@@ -96,6 +129,8 @@ impl Export {
             () if self.changed.is_empty() && self.changed_parts.is_empty() && self.flushed.is_empty() => {
                 Left::Nothing
             }
+            // The changes since an extract keep the pace of the move, as long as that leaves fewer of them.
+            () if self.survey.as_ref().is_some_and(|survey| survey.is_shrinking) => Left::Unsent,
             () => Left::Changed,
         }
     }
@@ -147,13 +182,15 @@ impl Kv {
     /// Answers a round of an export.
     pub(super) fn export_round(&self, id: TransactionId, round: u64, bytes: usize, out: &mut Vec<u8>) {
         let mut export = self.group.export.borrow_mut();
-        let is_due =
-            |export: &&mut Export| export.id == id && matches!(round.checked_sub(export.round), Some(0 | 1));
-        let Some(export) = export.as_deref_mut().filter(is_due) else { return out.extend_from_slice(NEVER) };
+        let Some(export) = export.as_deref_mut().filter(|export| export.is_due(id, round)) else {
+            return out.extend_from_slice(NEVER);
+        };
         if self.holds().is_some() {
             if export.round < round {
                 (export.round, export.bytes_max) = (round, bytes);
                 export.records.clear();
+                let backlog = export.changed.len() + export.changed_parts.len();
+                export.survey.iter_mut().for_each(|survey| survey.begin_round(backlog));
             }
             let _full: Option<()> = self.gather(export);
         }
@@ -162,8 +199,26 @@ impl Kv {
         out.extend_from_slice(&export.records);
     }
 
+    /// Answers a round of a survey.
+    pub(super) fn survey_round(&self, id: TransactionId, round: u64, out: &mut Vec<u8>) {
+        let mut export = self.group.export.borrow_mut();
+        let Some(export) = export.as_deref_mut().filter(|export| export.is_due(id, round)) else {
+            return out.extend_from_slice(NEVER);
+        };
+        if export.round == 0 {
+            let Some(survey) = self.begin_survey(&export.slots) else { return out.extend_from_slice(NEVER) };
+            (export.survey, export.db) = (Some(survey), DATABASES);
+        }
+        export.round = round;
+        let _full: Option<()> = self.holds().and_then(|()| self.survey_some(export));
+        let left =
+            if export.survey.as_ref().is_none_or(Survey::is_walking) { Left::Unsent } else { Left::Changed };
+        out.extend_from_slice(YES);
+        out.push(left as u8);
+    }
+
     /// Whether the reads so far have met no missing block.
-    fn holds(&self) -> Option<()> {
+    pub(super) fn holds(&self) -> Option<()> {
         (!self.store.drops_result()).then_some(())
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `steps.rs` | Redis's own steps, and the records that carry keys |
 //! | `export.rs` | the giving group: which keys and parts its leader has still to send |
+//! | `survey.rs`, `sieve.rs` | the same when the keys travel as files: what changes meanwhile, and which items of a checkpoint go along |
 //! | `arrival.rs` | the taking group: the keys that have come ahead of their slots |
 //! | `leftovers.rs` | the keys that are left outside of the range |
 //! | this one | the change of the range |
@@ -14,7 +15,9 @@
 mod arrival;
 mod export;
 mod leftovers;
+mod sieve;
 pub(crate) mod steps;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +37,7 @@ pub(super) use export::Export;
 use leftovers::Leftover;
 use node::moves::Move;
 use node::moves::steps::{FINER_STEPS, Holdings};
+pub(super) use sieve::SlotSieve;
 use steps::{Aside, Handing, Own};
 
 /// The most bytes of watched keys that one step takes along. Further watches break.
@@ -141,7 +145,7 @@ impl Kv {
             }
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
             Move::Own(bytes) => Aside::decode(bytes).map(|_| false)?,
-            Move::Look | Move::Export { .. } => false,
+            Move::Look | Move::Export { .. } | Move::Survey { .. } => false,
         };
         Some(if is_done { YES } else { NEVER })
     }
@@ -151,6 +155,7 @@ impl Kv {
         match Move::decode(step) {
             Some(Move::Look) => self.holdings(time_ms).put(out),
             Some(Move::Export { round, bytes }) => self.export_round(id, round, bytes, out),
+            Some(Move::Survey { round }) => self.survey_round(id, round, out),
             Some(Move::Own(bytes)) => match Aside::decode(bytes) {
                 Some(aside) => self.answer_aside(id, aside, out),
                 None => out.extend_from_slice(NEVER),
@@ -180,6 +185,10 @@ impl Kv {
         self.databases.moves.get_or_insert_default()
     }
 
+    fn weighed_bytes(&self) -> u64 {
+        self.counts.bytes().max(self.counts.len() as u64 * UNWEIGHED_KEY_BYTES)
+    }
+
     fn holdings(&self, time_ms: u64) -> Holdings {
         let moves = self.databases.moves.as_ref();
         let arrival = moves.and_then(|moves| moves.arrival.as_ref());
@@ -192,7 +201,7 @@ impl Kv {
             time_ms: time_ms.max(self.databases.now_ms),
             ahead_ms: self.databases.ahead_ms,
             drawn: self.databases.drawn,
-            bytes: self.counts.bytes().max(self.counts.len() as u64 * UNWEIGHED_KEY_BYTES),
+            bytes: self.weighed_bytes(),
             has_records: !self.databases.ledger.records().is_empty(),
             has_hidden_keys: moves
                 .is_some_and(|moves| moves.arrival.is_some() || !moves.leftovers.is_empty()),

@@ -4,6 +4,8 @@ use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
+use crate::members::Command;
+use crate::moves::extraction::extractor_for;
 use crate::request::{Kind, Offer, Outcome, encoded};
 use crate::shard::groups::leader::Leader;
 use crate::shard::groups::replica::leading::Led;
@@ -22,9 +24,26 @@ impl<D: Disk> Intake<'_, D> {
     #[inline]
     pub(super) fn lead(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         match self.groups[number].are_removals_behind() {
+            false if self.groups[number].group() == GroupId(0) => self.lead_members(number, requests),
             false => self.lead_admitted(number, requests),
             true => self.lead_between_removals(number, requests),
         }
+    }
+
+    /// Leads requests of group 0. A split that is to travel as files gets its extractor here, whoever has asked for it.
+    #[cold]
+    fn lead_members(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+        let by_files = |&(head, body): &Offer<'_>| {
+            let split = Box::new(Command::decode(&encoded(body)).ok().filter(|_| head.kind == Kind::Write)?);
+            let bytes_min = self.turn.settings.extract_bytes_min;
+            let extractor = extractor_for(&self.turn.directory, split.splits_at()?, bytes_min)?;
+            Some(Command::SplitByFiles { extractor, split }.encode())
+        };
+        let (bodies, mut led) = (Vec::from_iter(requests.iter().map(by_files)), requests.to_vec());
+        for ((_, body), own) in led.iter_mut().zip(&bodies) {
+            own.iter().for_each(|own| *body = own);
+        }
+        self.lead_admitted(number, &led)
     }
 
     /// Takes a few writes, and the next ones only when those are applied. A removal is chosen from the applied keys, and only

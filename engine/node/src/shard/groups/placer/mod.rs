@@ -151,6 +151,15 @@ impl Placer<'_> {
         if holders.is_some_and(|holders| holders.moving().is_some()) {
             return;
         }
+        // Another leader would end the extraction, or send the extract anew.
+        let table = &self.groups.table;
+        if table
+            .extractor
+            .and(table.order.as_ref())
+            .is_some_and(|order| [order.from, order.to].contains(&replica.group()))
+        {
+            return self.groups.preferences.add(number);
+        }
         let named = holders.and_then(|holders| holders.leader).filter(|node| nodes.contains(node));
         let preferred = || {
             Some((named.or_else(|| preferred_leader(replica.group(), shards_min, &nodes))?, CAUGHT_UP_FOR))

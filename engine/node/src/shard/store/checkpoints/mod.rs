@@ -668,7 +668,7 @@ impl<D: Disk> Checkpoints<D> {
         }
     }
 
-    /// Step 3 of a peer's snapshot, whose record is in `batch`.
+    /// Step 3 of a peer's snapshot or an extract, whose record is in `batch`.
     pub(super) fn add_installed(
         &mut self,
         batch: BatchSeq,

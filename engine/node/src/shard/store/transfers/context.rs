@@ -22,7 +22,7 @@ pub(in crate::shard::store) struct Context<'a, D: Disk> {
 }
 
 impl<D: Disk> Context<'_, D> {
-    pub(super) fn files(&self) -> &Files<D> {
+    pub(in crate::shard::store) fn files(&self) -> &Files<D> {
         self.checkpoints.files()
     }
 }

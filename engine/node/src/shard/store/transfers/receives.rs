@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::{Config, EntryId, GroupId, NodeId, Time};
+use raft::{EntryId, GroupId, NodeId, Time};
 use runtime::Disk;
 use snapshot::Loader;
 use snapshot::transfer::{
     Begin, CHUNKS_UNDER_WAY_MAX, ChunkHeader, Message, Progress, ReceiveError, Receiver,
 };
-use snapshot::{FileReference, Folder, Guard, Limits, Manifest, OpenMode, SnapshotError, Use};
+use snapshot::{FileReference, Folder, Guard, Limits, Manifest, SnapshotError, Use};
 
 use super::arrived::{File, Found, KEEP_FOR};
 use super::context::{Context, Numbers};
@@ -21,7 +21,8 @@ use crate::shard::background::Spawner;
 use crate::shard::groups::Machine;
 use crate::shard::pacer::Transfer;
 use crate::shard::store::files::count_milestone;
-use crate::shard::store::restore::{LoadError, check_files};
+use crate::shard::store::installing;
+use crate::shard::store::restore::check_files;
 
 /// The most chunks that wait for the disk. A correct sender has no more in flight.
 const INBOX_MAX: usize = CHUNKS_UNDER_WAY_MAX;
@@ -440,7 +441,7 @@ impl<D: Disk> Receives<D> {
         let (group, attempt, manifest) = (receive.group, receive.attempt, receive.manifest.clone());
         let is_last = receive.files.len() + 1 == manifest.files().count();
         let mut files = if is_last { std::mem::take(&mut receive.files) } else { Vec::new() };
-        let mut machine = cx.groups.new_machine(group);
+        let machine = cx.groups.new_machine(group);
         let loader = cx.files().loader.clone();
         self.jobs.spawn(async move {
             let work = async {
@@ -450,13 +451,7 @@ impl<D: Disk> Receives<D> {
                 }
                 files.push(file);
                 let manifest = local_manifest(manifest, &files)?;
-                // Each file was verified when it arrived, so only a snapshot that stays resident is worth reading again.
-                let others_bytes = loader.folder.plain_bytes()
-                    - loader.folder.manifest(group).map_or(0, |own| own.plain_bytes());
-                let is_whole =
-                    manifest.plain_bytes().saturating_add(others_bytes) <= loader.cache.bytes_max();
-                let loaded = machine.open(&loader, &manifest, OpenMode { is_whole, rests: true }).await;
-                loaded.map_err(|error| LoadError::from(error).to_string())?;
+                let machine = installing::open(machine, &loader, &manifest).await?;
                 let guards = files.into_iter().map(|file| file.guard).collect();
                 Ok(Outcome::Loaded(machine, manifest, guards))
             };
@@ -479,7 +474,7 @@ impl<D: Disk> Receives<D> {
         }
     }
 
-    /// Replaces the replica's state by the loaded one, and adds the snapshot's record to the log's batch.
+    /// Replaces the replica's state by the loaded one.
     fn install(
         &mut self,
         cx: &mut Context<'_, D>,
@@ -488,33 +483,11 @@ impl<D: Disk> Receives<D> {
         manifest: Manifest,
         guards: Vec<Guard>,
     ) {
-        if let Err(reason) = self.receives[at].check_held(cx) {
-            return self.drop_receive(cx, at, reason);
+        let (number, loaded) = (self.receives[at].replica, (machine, manifest, guards));
+        match self.receives[at].check_held(cx).and_then(|()| installing::install(cx, number, loaded)) {
+            Ok(()) => self.receives[at].stage = Stage::Recording,
+            Err(reason) => self.drop_receive(cx, at, reason),
         }
-        let Receive { replica: number, id, .. } = self.receives[at];
-        count_milestone(cx.turn, Milestone::Loaded, cx.groups[number].group(), id);
-        let receive = &mut self.receives[at];
-        let replica = &mut cx.groups[number];
-        // If the log has the snapshot's entry, the later entries stay.
-        let reset = replica.raft().term_at(id.index) != Some(id.term);
-        let Some(config) = Config::decode(&manifest.membership) else {
-            return self.drop_receive(cx, at, "its configuration is of a newer version");
-        };
-        if !replica.raft_mut().snapshot_installed(cx.turn.now, id, &config) {
-            runtime::mark!("install.overtaken");
-            let reason = "the log has overtaken it";
-            return self.drop_receive(cx, at, reason);
-        }
-        receive.stage = Stage::Recording;
-        runtime::mark!("install.log_restarts", reset);
-        runtime::mark!("install.log_kept", !reset);
-        if !runtime::mutant!("install.not_recorded") {
-            cx.log.snapshot(manifest.group, id, &manifest.encode(), reset);
-        }
-        replica.install_snapshot(id.index, machine, config, &mut cx.turn.answers);
-        cx.groups.with_router(number).1.lose_track(&mut cx.turn.answers);
-        cx.checkpoints.add_installed(cx.log.building(), number, manifest, guards);
-        cx.groups.mark_dirty(number);
     }
 
     /// Answers the sender of an installed snapshot whose record is durable.

@@ -1,0 +1,151 @@
+//! A split whose keys travel as files. Its new group is founded on an **extract** of the source group's checkpoint.
+//!
+//! ```text
+//! the extractor's node                                          the other founders
+//!     Give, Survey: the source's leader notes all changes           wait, and cannot campaign
+//!     the source group takes a checkpoint
+//!     the target's shard writes the extract, and installs it
+//!     its replica campaigns                                     --> vote, and get the extract as a snapshot
+//!     Founded: all replicas in reach have caught up
+//!     Export and Fill of the changes, then the cutover
+//! ```
+//!
+//! Only the extractor can begin the group's log, so the replicas cannot disagree on its first state. If the extraction fails, that replica
+//! begins empty, and the slots move by steps. If the group gets no leader or the split is cancelled, an empty group takes its place.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use net::level::{Feature, Level};
+use net::slot::SLOT_COUNT;
+use net::steps::TransactionId;
+use raft::{GroupId, Index, NodeId};
+use snapshot::{Encoding, HeldCheckpoint};
+
+use super::mover::{Cargo, Copying, Mover};
+use super::steps::{Left, Move};
+use crate::directory::Directory;
+use crate::members::{Command, MoveOrder, TableChange};
+use crate::transactions::{MALFORMED, Trouble};
+
+/// The commands of group 0 about a group that is founded on an extract.
+pub(crate) const EXTRACTS: Feature = Feature { what: "a split by files", needs: Level(4) };
+
+/// An extract reads the whole checkpoint, so it is to have one part in this many of the slots at least.
+const SLOT_PARTS_MAX: usize = 4;
+/// The time between two looks at the new group.
+const LOOK_GAP: Duration = Duration::from_millis(100);
+/// A new group that has no leader for this long is replaced.
+const LEADERLESS_MAX: Duration = Duration::from_secs(10);
+
+/// The node that is to extract the slots of a split at `at`. `None`: they move by steps.
+pub(crate) fn extractor_for(directory: &Directory, at: u16, bytes_min: u64) -> Option<NodeId> {
+    let ranges = &directory.table().ranges;
+    let group = (at < SLOT_COUNT && directory.allows(&EXTRACTS).is_ok()).then(|| ranges.group(at))?;
+    let (own, moving) = (ranges.slots(group).len(), usize::from(ranges.slots(group).end - at));
+    let bytes = directory.groups.bytes(group).saturating_mul(moving as u64) / own as u64;
+    let pays = moving * SLOT_PARTS_MAX >= own && bytes >= bytes_min;
+    directory.groups.get(group).filter(|_| pays)?.leader
+}
+
+/// What a mover shares with the stores of the two groups. It ends with the mover's step.
+pub(crate) struct Extraction {
+    pub(crate) order: MoveOrder,
+    /// The id of the step, in which the keys arrive.
+    pub(crate) id: TransactionId,
+    stage: Mutex<Stage>,
+}
+
+/// How far an extraction is.
+pub(crate) enum Stage {
+    Surveying,
+    /// The source group is to take a checkpoint with all that it has applied.
+    Surveyed,
+    /// That checkpoint is to have this entry.
+    Flushing(Index),
+    /// The target's shard may begin.
+    Flushed {
+        source: HeldCheckpoint,
+        encoding: Encoding,
+        file_bytes: u64,
+    },
+    Writing,
+    Installed,
+    Failed,
+}
+
+impl Extraction {
+    pub(crate) fn stage(&self) -> MutexGuard<'_, Stage> {
+        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Mover<'_> {
+    /// The step of an order whose target group is not founded yet.
+    pub(super) async fn found_target(
+        &mut self,
+        cargo: &impl Cargo,
+        extractor: NodeId,
+    ) -> Result<(), Trouble> {
+        let MoveOrder { from, to, ref slots } = *self.order;
+        if self.table.is_cancelled {
+            return self.refound().await;
+        }
+        if extractor != self.directory.node || self.shared.extracted_for.replace(Some(to)) == Some(to) {
+            return self.await_founding(None).await;
+        }
+        let extraction =
+            Arc::new(Extraction { order: self.order.clone(), id: self.id, stage: Stage::Surveying.into() });
+        self.directory.set_extraction(&extraction);
+        let version = self.table.ranges.version(from);
+        self.ask([(from, Move::Give { version, slots: slots.clone(), with_keyless: true })]).await?;
+        while self.survey().await? == Left::Unsent {}
+        *extraction.stage() = Stage::Surveyed;
+        self.await_founding(Some(&extraction)).await?;
+
+        let [source, target] = self.look().await?;
+        // The deadlines in the extract cannot be shifted.
+        if !matches!(*extraction.stage(), Stage::Installed) || source.ahead_ms != target.ahead_ms {
+            return Err(Trouble::Lost);
+        }
+        runtime::mark!("extract.catches_up");
+        self.hand_over(cargo, slots.clone(), Copying::AfterExtract).await
+    }
+
+    /// Has an empty group take the place of the target group.
+    async fn refound(&self) -> Result<(), Trouble> {
+        runtime::mark!("extract.refounded");
+        let change = TableChange::Refound { group: self.order.to, shards: self.directory.placement.shards };
+        self.write(GroupId(0), Command::Table(change).encode()).await
+    }
+
+    async fn survey(&mut self) -> Result<Left, Trouble> {
+        self.rounds[0] += 1;
+        let [answer] = self.ask([(self.order.from, Move::Survey { round: self.rounds[0] })]).await?;
+        Ok(Left::split(&answer).ok_or(MALFORMED)?.0)
+    }
+
+    /// Waits until the table has the target group as founded. It fails as soon as an extract would be of no use.
+    async fn await_founding(&mut self, extraction: Option<&Extraction>) -> Result<(), Trouble> {
+        let (to, mut led_at) = (self.order.to, self.link.now());
+        while self.present_table()?.extractor.is_some() {
+            let is_extracting = match extraction.map(|own| own.stage()).as_deref() {
+                Some(Stage::Failed) => return Err(Trouble::Lost),
+                None | Some(Stage::Installed) => false,
+                Some(_) => true,
+            };
+            if is_extracting || self.directory.groups.get(to).is_some_and(|facts| facts.leader.is_some()) {
+                led_at = self.link.now();
+            } else if self.link.now() >= led_at + LEADERLESS_MAX
+                && !runtime::mutant!("extract.awaited_for_ever")
+            {
+                return self.refound().await.and(Err(Trouble::Lost));
+            }
+            if extraction.is_some() {
+                self.survey().await?;
+            }
+            self.link.sleep(LOOK_GAP).await;
+        }
+        Ok(())
+    }
+}
