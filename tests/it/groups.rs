@@ -8,6 +8,7 @@ use ringraft_tests::steps::{
     run, shell, split_and_merge, start, succeeded,
 };
 use serde_json::json;
+use testkit::client::Value;
 use testkit::needs::size;
 use testkit::poll;
 use testkit::process::{Cluster, Options, data_dir};
@@ -122,4 +123,44 @@ fn the_wait_for_a_split_outlasts_its_only_target() {
         split.join().expect("it does not panic")
     });
     assert!(output.status.success() && listed(&cluster).len() == 2, "{output:?}");
+}
+
+#[test]
+fn a_large_split_travels_as_files_which_backups_and_starts_read() {
+    let args = ["--snapshot-after-mib", "1"].map(String::from).into();
+    let mut cluster = start(Options { groups: Some(1), shards: 2, args, ..Options::default() });
+    let fill = |n| format!("SET key{n} {n:0>1000} EX 9999; HSET {{d}}hash {n} {n};");
+    lines(&mut connect(cluster.address(1)), &repeated(3000, fill));
+    let extracted = |id| {
+        let status = succeeded(&run(&["status", "--json", "--target", &cluster.address(id).to_string()]));
+        status["metrics"]["ringraft_extracted_bytes_total"].as_u64().expect("a metric")
+    };
+    // A split takes steps if its group's size is not known yet, or its leader changes.
+    let splits_by_files = || {
+        if let [_, (upper, _)] = listed(&cluster)[..] {
+            regroup(&cluster, &format!("merge {upper} 1"));
+        }
+        regroup(&cluster, "split 1");
+        cluster.ids().map(extracted).sum::<u64>() > 1 << 20
+    };
+    assert!(poll::until(Instant::now() + PATIENCE, splits_by_files));
+    let assert_whole = |cluster: &Cluster| {
+        let client = &mut connect(cluster.address(1));
+        let numbers = ["DBSIZE", "HLEN {d}hash", "HINCRBY {d}hash 77 0"].map(|line| lines(client, line));
+        assert_eq!(numbers, [3001, 3000, 77].map(Value::Integer));
+        (1..3000).step_by(99).for_each(|n| {
+            assert_eq!(lines(client, &format!("GET key{n}")).text(), Some(format!("{n:0>1000}")))
+        });
+    };
+    assert_whole(&cluster);
+
+    let (copy, dir) = (one_node(1), data_dir().expect("a directory"));
+    succeeded(&backup(cluster.address(2), &dir.path().join("backup")));
+    succeeded(&restore(copy.address(1), &dir.path().join("backup"), &[]));
+    assert_whole(&copy);
+    cluster.kill_all();
+    assert_eq!(succeeded(&shell(&cluster.data(1), "$R restore --from . --check --json"))["keys"], 3001);
+    cluster.start_all().expect("they start");
+    cluster.wait_leaders(PATIENCE).expect("they find their leaders");
+    assert_whole(&cluster);
 }
