@@ -105,7 +105,7 @@ impl Resource for Kv {
                         self.changed(db, key); // the transaction has created it too, which breaks a watch
                     }
                 }
-                Change::Put { .. } | Change::Patch { .. } => {
+                Change::Put { .. } | Change::Patch { .. } | Change::Divide { .. } => {
                     let told = self.notices.len();
                     change.make(self, changes.ahead_ms, pieces);
                     // The changes have that event in its place.

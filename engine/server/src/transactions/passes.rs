@@ -254,7 +254,7 @@ impl<'l> Run<'l> {
         &mut self,
         borrowed: &mut Borrowed<'_>,
         at_miss: AtMiss,
-        requests: impl Iterator<Item = (&'r [u8], bool)>,
+        requests: impl DoubleEndedIterator<Item = (&'r [u8], bool)> + Clone,
     ) -> Result<Pass, Trouble> {
         let _waiting = matches!(at_miss, AtMiss::Waits).then(|| Rc::clone(&self.link.shard.waiting_passes));
         let mut held = HeldDecider::take(&self.link.shard);

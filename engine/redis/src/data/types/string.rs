@@ -186,6 +186,27 @@ impl LargeString {
         large
     }
 
+    /// Hands out those of a string's `parts` that [`new`](Self::new) does not make of `bytes`. An absent part is empty.
+    pub(crate) fn parts_beyond<'p>(
+        bytes: &[u8],
+        parts: impl Iterator<Item = (u64, &'p [u8])>,
+        mut take: impl FnMut((u64, &[u8])),
+    ) {
+        let (mut parts, mut encoded) = (parts.peekable(), Vec::new());
+        for (index, window) in bytes.chunks(STRING_PART_BYTES).enumerate() {
+            pulse::work(STRING_PART_BYTES as u64 / 256);
+            let mut plain = [0; STRING_PART_BYTES];
+            plain[..window.len()].copy_from_slice(window);
+            encode_part(&plain, &mut encoded);
+            let part =
+                parts.next_if(|(number, _)| *number == number_of(index)).map_or(&[][..], |(_, part)| part);
+            if part != encoded {
+                take((number_of(index), part));
+            }
+        }
+        parts.for_each(take);
+    }
+
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(bytes: &[u8]) -> Option<LargeString> {
         let pack = &mut Pack(bytes);

@@ -15,7 +15,7 @@ use super::needs::{Lender, put_parts};
 use super::patches;
 use crate::base::pack::{self, Pack, put_number, put_numbers};
 use crate::data::keyspace::{Expires, Keyspace, Type, Value};
-use crate::data::types::{Extent, KeyIn};
+use crate::data::types::{Extent, KeyIn, LargeString};
 use crate::exec::rehearsal::Rehearsal;
 use crate::exec::screen::Size;
 
@@ -33,6 +33,8 @@ pub enum Change<'a> {
     Put { db: u8, key: &'a [u8], value: Value<'a>, source: u32, parts: &'a [u8] },
     /// The same for a value that keeps its id. In the place of its bytes it has a patch of those that the key has.
     Patch { db: u8, key: &'a [u8], value: Value<'a>, parts: &'a [u8] },
+    /// The same for a large string with a new id. It begins with the parts that the key's string makes.
+    Divide { db: u8, key: &'a [u8], value: Value<'a>, parts: &'a [u8] },
     /// A key is removed.
     Remove { db: u8, key: &'a [u8] },
     /// A keyspace event, with its [place](crate::notice::Place).
@@ -56,6 +58,7 @@ impl<'a> Change<'a> {
             Change::Join(bytes) => (4, 0, bytes),
             Change::Slots(bytes) => (5, 0, bytes),
             Change::Patch { db, key, .. } => (6, db, key),
+            Change::Divide { db, key, .. } => (7, db, key),
         };
         out.extend([kind, db]);
         pack::put(out, key);
@@ -65,7 +68,7 @@ impl<'a> Change<'a> {
                 put_number(out, source.into());
                 pack::put(out, parts);
             }
-            Change::Patch { value, parts, .. } => {
+            Change::Patch { value, parts, .. } | Change::Divide { value, parts, .. } => {
                 put_value(out, value);
                 pack::put(out, parts);
             }
@@ -90,6 +93,7 @@ impl<'a> Change<'a> {
             4 => Change::Join(key),
             5 => Change::Slots(key),
             6 => Change::Patch { db, key, value: take_value(pack)?, parts: pack.next()? },
+            7 => Change::Divide { db, key, value: take_value(pack)?, parts: pack.next()? },
             _ => return None,
         })
     }
@@ -97,14 +101,15 @@ impl<'a> Change<'a> {
     /// The key that gets another value, or none.
     pub fn key(self) -> Option<(u8, &'a [u8])> {
         match self {
-            Change::Put { db, key, .. } | Change::Patch { db, key, .. } | Change::Remove { db, key } => {
-                Some((db, key))
-            }
+            Change::Put { db, key, .. }
+            | Change::Patch { db, key, .. }
+            | Change::Divide { db, key, .. }
+            | Change::Remove { db, key } => Some((db, key)),
             _ => None,
         }
     }
 
-    /// Makes a [`Change::Put`] or a [`Change::Patch`], in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of
+    /// Makes a change that gives a key a value, in a group that was `ahead_ms` ahead of the wall clock. `pieces` has the ids of
     /// the values that came ahead.
     ///
     /// # Panics
@@ -132,6 +137,14 @@ impl<'a> Change<'a> {
                 let value = Value { bytes: &patched.expect("a locked key keeps its value"), ..value };
                 Change::Put { db, key, value, source: KEPT, parts }.make(keys, ahead_ms, pieces);
             }
+            Change::Divide { db, key, value, parts } => {
+                let old = keys.locked_bytes(db, key).expect("a locked key keeps its value").to_vec();
+                keys.aim_ids(db, key);
+                let id = Some(LargeString::new(keys, &old).extent.id).filter(|id| *id != 0);
+                let bytes = &Extent::renumbered(value.bytes, id.unwrap_or_else(|| keys.draw_id()));
+                Change::Put { db, key, value: Value { bytes, ..value }, source: KEPT, parts }
+                    .make(keys, ahead_ms, pieces);
+            }
             Change::Remove { .. }
             | Change::Event { .. }
             | Change::Command(_)
@@ -152,6 +165,16 @@ fn put_kept(out: &mut Vec<u8>, (db, key): KeyIn<'_>, value: Value<'_>, patch: Op
         Some(bytes) => Change::Patch { db, key, value: Value { bytes, ..value }, parts }.put(out),
         None => Change::Put { db, key, value, source: KEPT, parts }.put(out),
     }
+}
+
+/// The parts of a [`Change::Divide`], if a rehearsal has made a new large string in the place of the small string `old`.
+fn divided(old: Option<Value<'_>>, new: Value<'_>, rehearsal: &Rehearsal<'_>) -> Option<Vec<u8>> {
+    let old = old.filter(|old| (old.kind, new.kind) == (Type::String, Type::LargeString))?;
+    let mut parts = Vec::new();
+    LargeString::parts_beyond(old.bytes, rehearsal.changed_parts(new.extent().id), |part| {
+        put_part(&mut parts, part)
+    });
+    Some(parts)
 }
 
 fn put_part(out: &mut Vec<u8>, (number, part): (u64, &[u8])) {
@@ -204,6 +227,14 @@ impl Changes {
         change.put(self.by_group.entry(group).or_default());
     }
 
+    /// Adds a short string of database 0 without a deadline.
+    pub(super) fn add_string(&mut self, group: GroupId, key: &[u8], bytes: &[u8]) {
+        pulse::work(4 + bytes.len() as u64 / 64);
+        let value = Value { kind: Type::String, bytes, expires: None };
+        self.growth = Size::of(value).all.max(self.growth);
+        self.add_kept(group, (0, key), value, None, &[]);
+    }
+
     /// Adds a value that keeps its id, as a patch if there is one.
     fn add_kept(
         &mut self,
@@ -233,6 +264,10 @@ impl Changes {
             // No lock keeps a key that has expired already from being removed.
             let old = (is_long || id != 0).then(|| keys.peek(db, key)).flatten();
             let old = old.filter(|old| old.expires.is_none_or(|at| at.get() > time_ms));
+            if let Some(parts) = divided(old.filter(|_| id != 0), value, rehearsal) {
+                Change::Divide { db, key, value, parts: &parts }.put(&mut out);
+                continue;
+            }
             parts.clear();
             rehearsal.changed_parts(id).for_each(|part| put_part(&mut parts, part));
             if id == 0 || old.is_some_and(|old| old.extent().id == id) {
@@ -256,14 +291,22 @@ impl Changes {
             };
             let value = on_wall(borrowed, value, &mut self.growth);
             let (id, mut parts) = (value.extent().id, Vec::new());
-            let patch_to = |bytes: &[u8]| {
-                (bytes.len() >= patches::VALUE_BYTES_MIN && borrowed.level >= PATCHES.needs).then_some(())?;
+            let old = || {
+                let loan = loans.key(base.filter(|_| borrowed.level >= PATCHES.needs)?, key)??;
                 // No lock keeps a key that has expired already from being removed.
-                let loan = loans.key(base?, key)?.filter(|loan| !loan.ends_by(loans.clocks.reading().0))?;
-                patches::between(Some(loan.stored).filter(|_| loan.depth == Depth::Value)?, bytes)
+                let stays = loan.depth == Depth::Value && !loan.ends_by(loans.clocks.reading().0);
+                stays.then_some(Value { bytes: loan.stored, ..loan.value })
+            };
+            let patch_to = |bytes: &[u8]| {
+                patches::between((bytes.len() >= patches::VALUE_BYTES_MIN).then(old)??.bytes, bytes)
             };
             if id == 0 {
                 self.add_kept(group, (db, key), value, patch_to(value.bytes), &[]);
+                continue;
+            }
+            if let Some(parts) = divided(old().filter(|_| loans.place_of(id).is_none()), value, rehearsal) {
+                let value = Value { bytes: &Extent::renumbered(value.bytes, 1), ..value };
+                self.add(group, Change::Divide { db, key, value, parts: &parts });
                 continue;
             }
             let mut add_part = |part| put_part(&mut parts, part);

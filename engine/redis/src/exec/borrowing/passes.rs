@@ -12,6 +12,7 @@ use crate::base::events::Class;
 use crate::base::settings::Settings;
 use crate::base::sha::{Sha, name_of};
 use crate::data::keyspace::Keyspace;
+use crate::data::types::SMALL_STRING_BYTES_MAX;
 use crate::entry::claim::lock_number;
 use crate::entry::command::{Call, Command, Condition};
 use crate::entry::wait::WaiterAction;
@@ -225,8 +226,13 @@ impl Borrowed<'_> {
         &mut self,
         decider: &mut Decider,
         at_miss: AtMiss,
-        requests: impl Iterator<Item = (&'r [u8], bool)>,
+        requests: impl DoubleEndedIterator<Item = (&'r [u8], bool)> + Clone,
     ) -> Pass {
+        if decider.tuning.settings.events.0 == 0
+            && let Some(settled) = self.set_plainly(requests.clone().map(|(request, _)| request))
+        {
+            return Pass::Settled(settled);
+        }
         self.guesses.get_mut().begin_pass(self.passes, self.missed.get_mut().len());
         self.end_fetch();
         let loans = self.loans.get_mut();
@@ -237,6 +243,26 @@ impl Borrowed<'_> {
         let pass = self.run_all(decider, requests);
         self.waiting = None;
         pass
+    }
+
+    /// The result of requests that are all plain SETs, without a rehearsal. The last value of each key is its change.
+    fn set_plainly<'r>(&self, requests: impl DoubleEndedIterator<Item = &'r [u8]>) -> Option<Settled> {
+        let (mut settled, mut seen, mut all_bytes) = (Settled::default(), foldhash::HashSet::default(), 0);
+        for request in requests.rev() {
+            let Ok(Command::Set { key, value: bytes, condition: Condition::Always, get: false }) =
+                Command::decode(request)
+            else {
+                return None;
+            };
+            all_bytes += request.len() as u64;
+            (bytes.len() <= SMALL_STRING_BYTES_MAX && all_bytes <= PASS_BYTES_MAX).then_some(())?;
+            if seen.insert(key) {
+                settled.changes.add_string(self.group_of(key), key, bytes);
+            }
+            settled.replies.push(Vec::new());
+            settled.replies.last_mut().into_iter().for_each(net::resp::reply::ok);
+        }
+        Some(settled)
     }
 
     fn run_all<'r>(&self, decider: &mut Decider, requests: impl Iterator<Item = (&'r [u8], bool)>) -> Pass {

@@ -199,6 +199,39 @@ fn a_small_change_of_a_long_value_is_a_short_entry() {
 }
 
 #[test]
+fn a_string_that_becomes_large_logs_only_its_changed_parts() {
+    let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(4), groups(2));
+    let changes = ["APPEND a tail", "SETBIT a 7 0", "SETRANGE a 2000000 far", "SETRANGE a 4090 across_parts"];
+    for (filling, change) in
+        ["x", "\\0"].into_iter().flat_map(|filling| changes.map(|change| (filling, change)))
+    {
+        let script = format!("redis.call('{}') redis.call('incr', 'b')", change.replace(' ', "', '"));
+        for is_sent in [false, true] {
+            let fill = format!("redis.call('set', 'a', ('{filling}'):rep(1000000), 'ex', 1000)");
+            assert_eq!(one.eval(&fill), many.eval(&fill));
+            many.logged_bytes = 0;
+            match is_sent {
+                true => ["MULTI", change, "INCR b", "EXEC"]
+                    .into_iter()
+                    .for_each(|line| assert_eq!(one.line(line), many.line(line))),
+                false => assert_eq!(one.eval(&script), many.eval(&script)),
+            }
+            assert!(many.logged_bytes < 10_000, "{change}: {}", many.logged_bytes);
+            for line in ["DIGEST a", "TTL a", "MEMORY USAGE a", "APPEND a more", "DIGEST a"] {
+                assert_eq!(one.line(line), many.line(line), "{line} after {change}");
+            }
+        }
+    }
+    // A part that has become all zeros is absent.
+    let script = "redis.call('setrange', 'a', 4096, ('\\0'):rep(4096)) redis.call('incr', 'b')";
+    for script in
+        ["redis.call('set', 'a', ('x'):rep(100000))", script, "return redis.sha1hex(redis.call('get', 'a'))"]
+    {
+        assert_eq!(one.eval(script), many.eval(script));
+    }
+}
+
+#[test]
 fn commands_within_their_groups_take_one_lock_each_and_log_what_they_change() {
     let (mut one, mut many) = (FakeCluster::new(1, Redirect::Proxy).at_level(4), groups(2));
     let fill = "for n = 1, 20000 do redis.call('zadd', 'a', n, 'm' .. n) redis.call('hset', 'b', n, n) end \
