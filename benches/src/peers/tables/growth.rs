@@ -36,22 +36,8 @@ pub(super) fn slot_move(lab: &Lab<'_>) -> Result<Figures> {
             cpu[0] - calm_cpu[0] * seconds / CALM_TIME.as_secs_f64(),
         );
         note_latencies(&mut figures, &before, &during);
-        figures.note("ms for which the machine stops a thread that first uses 2 MiB", fresh_memory_ms()?);
     }
     Ok(figures)
-}
-
-/// The mean time of the first write to a huge page. Some virtual machines must fetch each such page from their host.
-fn fresh_memory_ms() -> Result<f64> {
-    const PAGES: usize = 256;
-    const PAGE_BYTES: usize = 2 << 20;
-    let mut memory = memmap2::MmapMut::map_anon(PAGES * PAGE_BYTES)?;
-    // A kernel without huge pages refuses, and the loop then touches the same bytes in small ones.
-    let _refused = memory.advise(memmap2::Advice::HugePage);
-    let began = Instant::now();
-    memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
-    std::hint::black_box(&memory);
-    Ok(1000.0 * began.elapsed().as_secs_f64() / PAGES as f64)
 }
 
 pub(super) fn three_to_nine(lab: &Lab<'_>) -> Result<Figures> {
