@@ -546,6 +546,16 @@ fn an_extract_is_given_up() {
 }
 
 #[test]
+fn caches_outlive_an_extract() {
+    on_many_seeds(extract_scripts::caches_outlive_an_extract);
+}
+
+#[test]
+fn a_split_does_not_await_a_small_disk() {
+    on_many_seeds(extract_scripts::a_split_does_not_await_a_small_disk);
+}
+
+#[test]
 fn keys_come_through_moves() {
     on_many_seeds(moving_scripts::keys_come_through_moves);
 }

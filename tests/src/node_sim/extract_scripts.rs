@@ -180,3 +180,35 @@ pub fn an_extract_is_given_up(mut random: Rng, trace: Trace) {
     model.compare(&mut script, 0);
     script.end();
 }
+
+/// A split by files empties no client's cache, and neither does one that is cancelled.
+pub fn caches_outlive_an_extract(mut random: Rng, trace: Trace) {
+    let (mut script, _) = one_group(&mut random, trace);
+    script.send(random.usize(..3), &["HELLO 3", "CLIENT TRACKING ON", "GET {d}cached"].map(String::from));
+    script.send_more(3, &["PING".to_owned()]);
+    begin_split(&mut script);
+    if random.bool() {
+        script.until_done(0, "RINGRAFT GROUP CANCEL 1");
+    }
+    await_rest(&mut script);
+    script.pass(1_000_000);
+    let is_emptied = script.world.caller.heard.windows(10).any(|word| word == b"invalidate");
+    script.claim(script.is_connected() && !is_emptied, "the cache is emptied");
+    script.replies(0);
+    script.end();
+}
+
+/// Some disks have no room for the extract. The split does not wait for them with an unfounded group.
+pub fn a_split_does_not_await_a_small_disk(mut random: Rng, trace: Trace) {
+    let (mut script, model) = one_group(&mut random, trace);
+    let extractor = begin_split(&mut script);
+    let small = Vec::from_iter((1..=random.usize(1..3)).map(|step| (extractor + step) % 3));
+    small.iter().for_each(|machine| script.disk(*machine).set_free_bytes(Some(0)));
+    script.wait("a founded group", |script| {
+        script.world.table().is_some_and(|table| table.unfounded() != Some(GroupId(2)))
+    });
+    small.iter().for_each(|machine| script.disk(*machine).set_free_bytes(None));
+    await_rest(&mut script);
+    model.compare(&mut script, 0);
+    script.end();
+}

@@ -167,9 +167,11 @@ fn take_groups(
     }
     let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
     let is_redis = status::machine(&look.addresses())?.is_none();
-    let groups = match if is_redis && is_whole { moment::back_up(&look, out, wait, &amount)? } else { None } {
+    let has_move = table.slot_move.is_some();
+    let at_one_moment = || moment::back_up((&look, has_move), out, wait, &amount);
+    let groups = match if is_redis && is_whole { at_one_moment()? } else { None } {
         Some(groups) => groups,
-        None if table.slot_move.is_some() && is_whole => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
+        None if has_move && is_whole => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
         None => {
             let groups = wanted.into_iter().map(from_leader).collect::<Result<_, _>>();
             if table_version(&look)? != table.version {

@@ -20,14 +20,14 @@ const VERIFIED_AT_ONCE_BYTES: u64 = 64 << 20;
 
 /// Copies all groups from one node after the other, until one gives them all. `None`: no transactions span these groups.
 pub(super) fn back_up(
-    look: &Look,
+    (look, has_move): (&Look, bool),
     out: &Path,
     wait: Duration,
     amount: &Amount,
 ) -> Result<Option<Vec<Group>>, Failure> {
     // The only group comes from its leader, unless the nodes that could confirm that one are out of this tool's reach.
-    let is_direct =
-        matches!(look.groups()[..], [only] if look.leader(only).is_ok() || !look.hears_of_leader(only));
+    let is_direct = !has_move
+        && matches!(look.groups()[..], [only] if look.leader(only).is_ok() || !look.hears_of_leader(only));
     let nodes = look.nodes().filter(|_| !is_direct);
     for (attempt, node) in (1..).zip(nodes.collect::<Vec<_>>().into_iter().cycle()) {
         let (before, mut begun) = (amount.mark(), Vec::new());

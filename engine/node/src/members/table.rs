@@ -106,7 +106,14 @@ impl Table {
         self.extractor.and(self.order.as_ref()).map(|order| order.to)
     }
 
-    /// All other groups. Only these count for the health of a node.
+    /// Its unfounded group, if a `later` table has retired that before it had any slot.
+    pub fn refounded_in(&self, later: &Table) -> Option<GroupId> {
+        let from = self.order.as_ref()?.from;
+        let has_kept_slots = later.ranges.of(from) == self.ranges.of(from);
+        self.unfounded().filter(|group| has_kept_slots && later.is_retired(*group))
+    }
+
+    /// All groups but an unfounded one. Only these count for the health of a node.
     pub fn founded_groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
         let unfounded = self.unfounded();
         self.groups().filter(move |group| Some(*group) != unfounded)
@@ -504,6 +511,7 @@ mod tests {
                 (Some(to), None, true)
             );
             assert_eq!(table.is_retired(GroupId(2)), to == 4);
+            assert_eq!(unfounded.refounded_in(table), (to == 4).then_some(GroupId(2)));
         }
     }
 

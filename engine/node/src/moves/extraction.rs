@@ -6,7 +6,7 @@
 //!     the source group takes a checkpoint
 //!     the target's shard writes the extract, and installs it
 //!     its replica campaigns                                     --> vote, and get the extract as a snapshot
-//!     Founded: all replicas in reach have caught up
+//!     Founded: a quorum and all fit followers have caught up
 //!     Export and Fill of the changes, then the cutover
 //! ```
 //!
@@ -131,7 +131,7 @@ impl Mover<'_> {
         while self.present_table()?.extractor.is_some() {
             let is_extracting = match extraction.map(|own| own.stage()).as_deref() {
                 Some(Stage::Failed) => return Err(Trouble::Lost),
-                None | Some(Stage::Installed) => false,
+                None | Some(Stage::Flushed { .. } | Stage::Installed) => false,
                 Some(_) => true,
             };
             if is_extracting || self.directory.groups.get(to).is_some_and(|facts| facts.leader.is_some()) {

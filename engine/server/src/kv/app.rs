@@ -386,7 +386,10 @@ impl Stored for Kv {
             }
             tombstones = range_tombstones(bytes);
             self.group.sweep = (databases.drawn > 0).then(Sweep::default);
-            (self.counts, self.databases, self.notices) = (counts, databases, vec![Notice::Restored]);
+            (self.counts, self.databases) = (counts, databases);
+            // A group that has never had a slot, as one on an extract, has had no event that a client could miss.
+            let is_new = self.slots().is_empty() && self.range_version() == net::ranges::RangeVersion::FIRST;
+            self.notices = Vec::from_iter((!is_new).then_some(Notice::Restored));
             self.restore_sizes(sizes(bytes).unwrap_or(Sizes::UNKNOWN));
             let scripts = &self.databases.scripts;
             self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));

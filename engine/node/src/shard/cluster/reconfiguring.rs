@@ -122,7 +122,8 @@ fn report<D: Disk>(mut intake: Intake<'_, D>, number: usize, holders: &Holders) 
 }
 
 /// Tells group 0 that the unfounded group is founded, if it is led here. A quorum has then caught up, and so has each fit follower: one that
-/// has not could not take over from this leader.
+/// has not could not take over from this leader. A follower whose snapshot has failed, as for lack of room, is not awaited. If no quorum
+/// is left without those, the group is replaced.
 pub(super) fn report_founded<D: Disk>(mut intake: Intake<'_, D>) {
     let Some(group) = intake.groups.table().unfounded().filter(|group| intake.groups.leads(*group)) else {
         return;
@@ -134,11 +135,19 @@ pub(super) fn report_founded<D: Disk>(mut intake: Intake<'_, D>) {
     let stands = |of: &&FollowerStatus| of.stands && of.matched > Index::ZERO;
     let is_fit =
         |node| peers.for_group(node, group).is_some_and(|link| peers.is_up(link) && !peers.is_unfit(link));
+    let has_failed = |node| replica.leader().is_some_and(|leader| leader.failed_snapshots.contains(&node));
+    let may_stand = |of: &&FollowerStatus| stands(of) || !has_failed(of.node);
+    let is_quorum = |followers: usize| 2 * (followers + 1) > voters().count() + 1;
     let is_founded = raft.term_at(raft.committed()) == Some(raft.term())
-        && 2 * (voters().filter(stands).count() + 1) > voters().count() + 1
-        && voters().all(|of| stands(&of) || !is_fit(of.node));
-    if is_founded && replica.as_leader().may_report(intake.turn.now, REPEAT_AFTER) {
-        intake.propose_to_members(&Command::Table(TableChange::Founded { group }));
+        && is_quorum(voters().filter(stands).count())
+        && voters().filter(may_stand).all(|of| stands(&of) || !is_fit(of.node));
+    let change = match is_quorum(voters().filter(may_stand).count()) {
+        true if is_founded => TableChange::Founded { group },
+        true => return,
+        false => TableChange::Refound { group, shards: intake.turn.directory.placement.shards },
+    };
+    if replica.as_leader().may_report(intake.turn.now, REPEAT_AFTER) {
+        intake.propose_to_members(&Command::Table(change));
     }
 }
 

@@ -309,11 +309,11 @@ impl Groups {
         }
     }
 
-    /// An empty state machine for `group`.
     pub(super) fn machines(&self) -> &Machines {
         &self.machines
     }
 
+    /// An empty state machine for `group`.
     pub(super) fn new_machine(&self, group: GroupId) -> Machine {
         self.machines.make(group)
     }

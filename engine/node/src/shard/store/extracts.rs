@@ -20,6 +20,8 @@ use crate::shard::turn::Turn;
 const FIRST_ENTRY: EntryId = EntryId { term: Term(1), index: Index(1) };
 /// An extractor's replica begins empty after this time without an extraction.
 const AWAITED_MAX: Duration = Duration::from_secs(1);
+/// An extract needs a disk with this many times its size free, so that it leaves room for flushes and compactions.
+const ROOM_TIMES: u64 = 2;
 
 /// The result of a job.
 pub(in crate::shard) enum Written<D: Disk> {
@@ -185,6 +187,13 @@ fn hold_checkpoint<D: Disk>(cx: &mut Context<'_, D>, extraction: &Extraction) {
     };
     let folder = cx.files().folder();
     if let Some(manifest) = folder.manifest(extraction.order.from).filter(|own| own.id.index >= index) {
+        let (moving, all) = (&extraction.order.slots, cx.groups.table().ranges.slots(extraction.order.from));
+        let bytes = manifest.bytes() / all.len().max(1) as u64 * moving.len() as u64;
+        if !cx.checkpoints.space.holds(cx.turn.now, ROOM_TIMES * bytes) {
+            tracing::info!(bytes, "a split takes steps, as the disk has too little room for its files");
+            *stage = Stage::Failed;
+            return;
+        }
         let form = cx.files().form(cx.turn, Some(&manifest));
         *stage = Stage::Flushed {
             source: HeldCheckpoint::new(folder, &manifest),

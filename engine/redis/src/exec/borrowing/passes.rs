@@ -228,6 +228,7 @@ impl Borrowed<'_> {
         at_miss: AtMiss,
         requests: impl DoubleEndedIterator<Item = (&'r [u8], bool)> + Clone,
     ) -> Pass {
+        decider.begin_pass(self.limits());
         if decider.tuning.settings.events.0 == 0
             && let Some(settled) = self.set_plainly(requests.clone().map(|(request, _)| request))
         {
@@ -238,7 +239,6 @@ impl Borrowed<'_> {
         let loans = self.loans.get_mut();
         (self.libraries, self.scripts) = (Rc::clone(&loans.libraries.1), loans.scripts.clone());
         (self.passes, self.is_guess, self.randoms) = (self.passes + 1, false.into(), 0.into());
-        decider.begin_pass(self.limits());
         self.waiting = (at_miss == AtMiss::Waits).then(|| Rc::clone(&decider.budget));
         let pass = self.run_all(decider, requests);
         self.waiting = None;

@@ -57,7 +57,7 @@ impl Clients {
             for order in [&self.connections.table, table].into_iter().flat_map(|table| &table.order) {
                 self.shared.script_texts().keep_stored(order.from);
             }
-
+            self.note_refounded(table);
             (self.connections.table, self.view.ranges) = (table.clone(), table.ranges.unshared());
             self.connections.iter_mut().for_each(|client| client.outdate());
             self.cross_group.follow_ranges(&self.view.ranges);

@@ -75,9 +75,18 @@ impl Clients {
         }
     }
 
+    /// Notes a group of this shard that a new table retires before it has had any key, unless that group has ended already.
+    pub(crate) fn note_refounded(&mut self, table: &node::members::Table) {
+        let Directory { placement, groups, .. } = &*self.directory;
+        let is_here =
+            |group: &GroupId| placement.shard_of(*group) == self.shard && groups.get(*group).is_some();
+        self.messaging.emptied.extend(self.connections.table.refounded_in(table).filter(is_here));
+    }
+
     /// Handles the end of a merged group, whose last notices this node may have missed.
     pub(crate) fn on_retired(&mut self, host: &mut Host<'_>, group: GroupId) {
-        if !self.messaging.emptied.remove(&group) {
+        let is_refounded = self.connections.table.refounded_in(host.table()) == Some(group);
+        if !self.messaging.emptied.remove(&group) && !is_refounded {
             self.spread_notices(host, group, vec![Notice::Restored]);
         }
     }

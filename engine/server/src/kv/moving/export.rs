@@ -208,6 +208,7 @@ impl Kv {
         if export.round == 0 {
             let Some(survey) = self.begin_survey(&export.slots) else { return out.extend_from_slice(NEVER) };
             (export.survey, export.db) = (Some(survey), DATABASES);
+            export.flushed.clear(); // the extract has the keys that have followed those flushes
         }
         export.round = round;
         let _full: Option<()> = self.holds().and_then(|()| self.survey_some(export));

@@ -48,7 +48,7 @@ impl Survey {
 }
 
 impl Kv {
-    /// A survey of some slots. `None`: an extract would leave the use of their keys behind.
+    /// A survey of some slots. `None`: the eviction policy keeps idle times or frequencies of keys, which an extract lacks.
     pub(super) fn begin_survey(&self, slots: &Range<u16>) -> Option<Survey> {
         let bytes = self.weighed_bytes() / self.slots().len().max(1) as u64 * slots.len() as u64;
         self.eviction.usages(|_| ()).is_none().then(|| Survey {

@@ -107,6 +107,18 @@ fn keys(kv: &Kv) -> [usize; 2] {
 }
 
 #[test]
+fn a_flush_before_the_survey_is_not_sent_behind_the_extract() {
+    let mut giver = group(0..SLOT_COUNT);
+    ["SET d 0", "SELECT 1", "SET d 1"].into_iter().for_each(|line| drop(giver.line(line)));
+    let give = Move::Give { version: RangeVersion::FIRST, slots: UPPER, with_keyless: false };
+    assert_eq!(ask(&mut giver.groups[0], 1, &give), YES);
+    ["FLUSHDB", "SET d 2"].into_iter().for_each(|line| drop(giver.line(line)));
+    assert!(ask(&mut giver.groups[0], 1, &Move::Survey { round: 1 }).starts_with(YES));
+    let answer = ask(&mut giver.groups[0], 1, &Move::Export { round: 2, bytes: 10_000 });
+    assert_eq!(Left::split(&answer), Some((Left::Nothing, &[][..])));
+}
+
+#[test]
 fn keys_are_hidden_until_their_slots_follow_also_through_a_checkpoint() {
     let (mut one, mut other) = (group(0..SLOT_COUNT), group(0..0));
     one.line("MSET b 1 d 2");

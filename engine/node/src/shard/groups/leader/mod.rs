@@ -25,6 +25,8 @@ pub(crate) struct Leader {
     turned_away: Vec<NodeId>,
     /// The incarnation of each follower's disk when this leader first met it.
     disks: Vec<(NodeId, u64)>,
+    /// The followers to which it has failed to send a snapshot.
+    pub(crate) failed_snapshots: std::collections::BTreeSet<NodeId>,
     succession: Succession,
     pub(crate) awaited_successor: Option<AwaitedSuccessor>,
     /// It reports its voters to group 0 no earlier than this.

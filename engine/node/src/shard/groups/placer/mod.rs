@@ -153,10 +153,8 @@ impl Placer<'_> {
         }
         // Another leader would end the extraction, or send the extract anew.
         let table = &self.groups.table;
-        if table
-            .extractor
-            .and(table.order.as_ref())
-            .is_some_and(|order| [order.from, order.to].contains(&replica.group()))
+        if table.order.as_ref().is_some_and(|order| [order.from, order.to].contains(&replica.group()))
+            && (table.extractor.is_some() || self.turn.directory.extraction().is_some())
         {
             return self.groups.preferences.add(number);
         }

@@ -264,7 +264,9 @@ impl<D: Disk> Sends<D> {
                             tracing::info!(%group, to = %outgoing.to, id = %outgoing.id, "sent a snapshot")
                         }
                         Err(reason) => {
-                            tracing::warn!(%group, to = %outgoing.to, "snapshot not sent: {reason}")
+                            tracing::warn!(%group, to = %outgoing.to, "snapshot not sent: {reason}");
+                            let leader = cx.groups[outgoing.replica].leader_mut();
+                            leader.into_iter().for_each(|own| _ = own.failed_snapshots.insert(outgoing.to));
                         }
                     }
                     self.end_send(cx, at, outcome.is_ok());
