@@ -87,9 +87,7 @@ impl Export {
     /// Counts a large value as sent, since the extract will have it. False: it does already, or its key has changed.
     pub(super) fn add_extracted(&mut self, db: u8, key: &[u8], id: u64) -> bool {
         let key = (db, key.to_vec());
-        let is_new = !self.changed.contains(&key)
-            && !runtime::mutant!("extract.parts_not_noted")
-            && self.keys.insert(id, key.clone()).is_none();
+        let is_new = !self.changed.contains(&key) && self.keys.insert(id, key.clone()).is_none();
         self.ids.extend(is_new.then_some((key, id)));
         is_new
     }

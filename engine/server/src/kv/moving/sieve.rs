@@ -68,9 +68,7 @@ impl Sieve for SlotSieve {
         }
         let names_own = |at: usize| item.key.get(at..).and_then(|saved| self.own(saved)).is_some();
         match item.key[0] {
-            _ if self.tombstones.hide(item.key, file) && !runtime::mutant!("extract.keeps_deleted_range") => {
-                false
-            }
+            _ if self.tombstones.hide(item.key, file) => false,
             ..PARTS => self.keeps_key(item),
             PARTS..FIELD_DEADLINES => {
                 saved_part(item.key, item.value).is_some_and(|(id, ..)| self.ids.contains(&id))

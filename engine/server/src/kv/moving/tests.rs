@@ -119,6 +119,36 @@ fn a_flush_before_the_survey_is_not_sent_behind_the_extract() {
 }
 
 #[test]
+fn beside_an_extract_only_the_changed_parts_of_a_large_value_are_sent() {
+    let mut giver = group(0..SLOT_COUNT);
+    giver.run(&[b"EVAL", FILL, b"1", b"{d}list"]);
+    let give = Move::Give { version: RangeVersion::FIRST, slots: UPPER, with_keyless: false };
+    assert_eq!(ask(&mut giver.groups[0], 1, &give), YES);
+    assert!(ask(&mut giver.groups[0], 1, &Move::Survey { round: 1 }).starts_with(YES));
+    giver.line("LSET {d}list 1500 changed");
+    let answer = ask(&mut giver.groups[0], 1, &Move::Export { round: 2, bytes: 1 << 20 });
+    let has = |word: &str| answer.windows(word.len()).any(|bytes| bytes == word.as_bytes());
+    assert_eq!(["changed", "element700", "element2300"].map(has), [true, false, false]);
+}
+
+#[test]
+fn an_extract_lacks_the_keys_of_files_that_are_older_than_their_range_tombstone() {
+    use node::app::{HEAD_KEY, Stored};
+    use snapshot::{Item, Sieve};
+
+    let mut giver = group(0..SLOT_COUNT);
+    giver.line("SET d 1");
+    let kv = &mut giver.groups[0];
+    let (mut image, mut entries) = (kv.freeze(), Vec::<(Vec<u8>, Vec<u8>)>::new());
+    while image.write(&mut entries, 1 << 20) != Progress::Done {}
+    let (key, value) = entries.iter().find(|(key, _)| key.ends_with(b"d")).unwrap();
+    kv.store.delete_span((key, Some(&[&key[..], &[0]].concat())), raft::Index(9));
+    let mut sieve = SlotSieve::new(id(1), UPPER);
+    sieve.keeps(Item { key: HEAD_KEY, value: &kv.save_head() }, raft::Index(10));
+    assert_eq!([8, 10].map(|file| sieve.keeps(Item { key, value }, raft::Index(file))), [false, true]);
+}
+
+#[test]
 fn keys_are_hidden_until_their_slots_follow_also_through_a_checkpoint() {
     let (mut one, mut other) = (group(0..SLOT_COUNT), group(0..0));
     one.line("MSET b 1 d 2");
