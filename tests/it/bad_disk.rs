@@ -249,6 +249,21 @@ fn groups_led_on_a_full_disk_move_to_nodes_with_room() {
     bench.assert_served(1, "there is space again");
 }
 
+#[test]
+fn a_split_is_refused_until_the_disk_has_room_for_it() {
+    let Some(bench) = Bench::start(1, 48 << 20, &[]) else { return };
+    let mut client = bench.cluster.client(1).expect("a ready node");
+    let ballast = bench.cluster.data(1).join("ballast");
+    let mut file = std::fs::File::create(&ballast).expect("a file");
+    while file.write_all(&[7; 1 << 20]).and_then(|()| file.sync_all()).is_ok() {}
+    drop(file);
+    assert!(poll::until(Instant::now() + PATIENCE, || bench.cluster.log(1).contains("but for its reserve")));
+    assert_eq!(client.line("RINGRAFT GROUP SPLIT 100").unwrap().error_code(), Some("NOROOM"));
+    std::fs::remove_file(&ballast).unwrap();
+    let splits = || client.line("RINGRAFT GROUP SPLIT 100").unwrap() == Value::Simple("OK".into());
+    assert!(poll::until(Instant::now() + PATIENCE, splits));
+}
+
 /// Starts node 1, the founder, alone, breaks its disk by `fault` once it waits for the others, and starts these.
 fn form_on(fault: impl FnOnce(&mut Bench)) -> Option<Bench> {
     let mut bench = Bench::prepare(3, DISK_BYTES, &[])?;

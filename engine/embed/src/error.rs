@@ -183,6 +183,9 @@ pub enum RegroupError {
     /// All splits of a cluster's life share the ids of groups.
     #[error("all 65,535 ids of groups have been used")]
     TooMany,
+    /// A split needs room for a copy of the keys that move, and for the log of another shard.
+    #[error("the disk has too little room for a split")]
+    NoRoom,
     /// The commands of a program's own machine name no keys.
     #[error("only the groups of start_kv split and merge")]
     OtherMachine,

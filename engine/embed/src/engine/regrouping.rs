@@ -80,6 +80,7 @@ impl Engine {
                 Some(Verdict::Done) => Ok(()),
                 Some(Verdict::Busy) => Err(RegroupError::Busy),
                 Some(Verdict::NoNeighbours) => Err(RegroupError::NoBoundary),
+                Some(Verdict::NoRoom) => Err(RegroupError::NoRoom),
                 Some(Verdict::TooManyGroups) => Err(RegroupError::TooMany),
                 _ => Err(RegroupError::Unavailable),
             }

@@ -340,6 +340,8 @@ pub enum Verdict {
     TooManyGroups = 12,
     /// A replica cannot move between these nodes.
     NoMove = 13,
+    /// The disk of group 0's leader has no room for the keys of a split.
+    NoRoom = 14,
 }
 
 impl Verdict {
@@ -360,6 +362,7 @@ impl Verdict {
             Verdict::NoNeighbours,
             Verdict::TooManyGroups,
             Verdict::NoMove,
+            Verdict::NoRoom,
         ]
         .into_iter()
         .find(|verdict| *verdict as u8 == byte)

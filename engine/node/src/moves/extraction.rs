@@ -43,9 +43,18 @@ pub(crate) fn extractor_for(directory: &Directory, at: u16, bytes_min: u64) -> O
     let ranges = &directory.table().ranges;
     let group = (at < SLOT_COUNT && directory.allows(&EXTRACTS).is_ok()).then(|| ranges.group(at))?;
     let (own, moving) = (ranges.slots(group).len(), usize::from(ranges.slots(group).end - at));
-    let bytes = directory.groups.bytes(group).saturating_mul(moving as u64) / own as u64;
-    let pays = moving * SLOT_PARTS_MAX >= own && bytes >= bytes_min;
+    let pays = moving * SLOT_PARTS_MAX >= own && moving_bytes(directory, at) >= bytes_min;
     directory.groups.get(group).filter(|_| pays)?.leader
+}
+
+/// An estimate of the bytes that a split at `at` moves.
+pub(crate) fn moving_bytes(directory: &Directory, at: u16) -> u64 {
+    if at >= SLOT_COUNT {
+        return 0;
+    }
+    let ranges = &directory.table().ranges;
+    let (group, slots) = (ranges.group(at), ranges.slots(ranges.group(at)));
+    directory.groups.bytes(group).saturating_mul(u64::from(slots.end - at)) / slots.len() as u64
 }
 
 /// What a mover shares with the stores of the two groups. It ends with the mover's step.

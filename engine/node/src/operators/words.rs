@@ -53,6 +53,9 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
             "ERR a replica moves from a voter of its group to a member that has none, in a cluster with more nodes than replicas: \
              `ringraft group ls` shows the voters"
         }
+        Verdict::NoRoom => {
+            "NOROOM the disk has too little room for a split, which needs a copy of the keys that move and the log of another shard"
+        }
         Verdict::NoNode | Verdict::Outdated => "ERR no node can have this id",
         Verdict::NotStopped => {
             let error = SkipError::NotStopped(names_behind(answer));

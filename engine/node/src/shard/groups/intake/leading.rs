@@ -4,8 +4,6 @@ use raft::{FollowerState, FollowerStatus, GroupId};
 use runtime::Disk;
 
 use super::Intake;
-use crate::members::Command;
-use crate::moves::extraction::extractor_for;
 use crate::request::{Kind, Offer, Outcome, encoded};
 use crate::shard::groups::leader::Leader;
 use crate::shard::groups::replica::leading::Led;
@@ -30,22 +28,6 @@ impl<D: Disk> Intake<'_, D> {
         }
     }
 
-    /// Leads requests of group 0. A split that is to travel as files gets its extractor here, whoever has asked for it.
-    #[cold]
-    fn lead_members(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let by_files = |&(head, body): &Offer<'_>| {
-            let split = Box::new(Command::decode(&encoded(body)).ok().filter(|_| head.kind == Kind::Write)?);
-            let bytes_min = self.turn.settings.extract_bytes_min;
-            let extractor = extractor_for(&self.turn.directory, split.splits_at()?, bytes_min)?;
-            Some(Command::SplitByFiles { extractor, split }.encode())
-        };
-        let (bodies, mut led) = (Vec::from_iter(requests.iter().map(by_files)), requests.to_vec());
-        for ((_, body), own) in led.iter_mut().zip(&bodies) {
-            own.iter().for_each(|own| *body = own);
-        }
-        self.lead_admitted(number, &led)
-    }
-
     /// Takes a few writes, and the next ones only when those are applied. A removal is chosen from the applied keys, and only
     /// one is under way at a time.
     #[cold]
@@ -61,7 +43,7 @@ impl<D: Disk> Intake<'_, D> {
         led
     }
 
-    fn lead_admitted(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
+    pub(super) fn lead_admitted(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         if self.groups[number].has_stopped() {
             return self.lead_stopped(number, requests);
         }

@@ -15,6 +15,7 @@ mod deciding;
 pub(super) mod leading;
 mod locking;
 mod screening;
+mod splitting;
 mod time;
 
 use net::slot::Redirect;
