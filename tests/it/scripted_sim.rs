@@ -5,7 +5,7 @@
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
-use ringraft_tests::node_sim::library::{cold_keys, locks, map_transactions, updates};
+use ringraft_tests::node_sim::library::{cold_keys, growing, locks, map_transactions, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
@@ -1288,4 +1288,24 @@ fn a_compaction_of_deleted_keys_is_cancelled() {
 #[test]
 fn commands_with_many_keys_do_not_load_too_far_ahead() {
     on_many_seeds(cold_scripts::commands_with_many_keys_do_not_load_too_far_ahead);
+}
+
+#[test]
+fn transactions_of_a_growing_map_span_its_ranges() {
+    on_many_seeds(growing::transactions_span_ranges);
+}
+
+#[test]
+fn locks_of_a_growing_map_guard_other_ranges() {
+    on_many_seeds(growing::locks_guard_other_ranges);
+}
+
+#[test]
+fn watches_ids_and_leases_of_a_growing_map_follow_their_keys() {
+    on_many_seeds(growing::watches_ids_and_leases_follow_their_keys);
+}
+
+#[test]
+fn writes_to_a_growing_map_keep_their_order() {
+    on_many_seeds(growing::writes_keep_their_order);
 }

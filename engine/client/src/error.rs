@@ -109,6 +109,10 @@ pub enum QueryError {
     /// The query needs feature level 3, and the cluster is below it.
     #[error("feature level 3 is needed for {0}: {LEVEL}")]
     Level(FormatError),
+    /// The query is about several ranges of a growing map. A [`Map`](crate::Map) then goes another way.
+    #[doc(hidden)]
+    #[error("the map has split, so no single group answers this")]
+    SeveralRanges,
 }
 
 impl QueryError {

@@ -177,7 +177,7 @@ pub enum RegroupError {
     Busy,
     /// The slot or the groups name no boundary.
     #[error(
-        "a split is at a slot from 1 to 16383, and a merge is of two groups whose slots follow each other"
+        "a split is at a slot from 1 to 16383, or in a map at a key of 1 to 1,024 bytes, and a merge is of two groups that are neighbours"
     )]
     NoBoundary,
     /// All splits of a cluster's life share the ids of groups.
@@ -186,8 +186,10 @@ pub enum RegroupError {
     /// A split needs room for a copy of the keys that move, and for the log of another shard.
     #[error("the disk has too little room for a split")]
     NoRoom,
-    /// The commands of a program's own machine name no keys.
-    #[error("only the groups of start_kv split and merge")]
+    /// The commands of a program's own machine name no keys, and a map splits only after [`grow_map`](crate::Engine::grow_map).
+    #[error(
+        "only the groups of start_kv split and merge by slots; a map that was founded with one group splits by split_map, after grow_map"
+    )]
     OtherMachine,
     /// The cluster's feature level is too low.
     #[error("{0}")]

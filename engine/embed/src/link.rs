@@ -6,11 +6,13 @@ use std::time::Duration;
 use client::link::feed::Subscription;
 use client::link::hub::Hub;
 use client::link::tasks::Tasks;
-use client::link::{AwaitedSnapshot, Link, Sending};
-use machine::FormatError;
+use client::link::{AwaitedSnapshot, Link, Sending, Way};
+use client::map::{MapMachine, Router};
 use machine::call::completion::Completion;
 use machine::call::{CallAnswer, Fallback};
+use machine::{FormatError, Machine};
 use net::ranges::RangeVersion;
+use node::base::by_group::ByGroup;
 use node::base::level::DATING;
 use node::directory::Directory;
 use node::request::Kind;
@@ -20,12 +22,17 @@ use raft::GroupId;
 /// The room in a query's buffer for its answer. Most answers fit, and come back in that buffer.
 const ANSWER_BYTES: usize = 256;
 
-/// The watchers of a node's groups, by the number of the group.
-pub(crate) type Hubs = Vec<Hub>;
+/// The watchers of a node's groups.
+pub(crate) type Hubs = ByGroup<Hub>;
 
-/// The watchers of a group. `None`: the node serves Redis.
-pub(crate) fn hub(directory: &Directory, group: GroupId) -> Option<&Hub> {
-    directory.for_apps.get()?.downcast_ref::<Hubs>()?.get(group.0 as usize)
+/// Those of a node. `None`: it serves Redis.
+pub(crate) fn hubs(directory: &Directory) -> Option<&Hubs> {
+    directory.for_apps.get()?.downcast_ref()
+}
+
+/// The watchers of a group.
+pub(crate) fn hub(directory: &Directory, group: GroupId) -> Option<Hub> {
+    Some(hubs(directory)?.get(group))
 }
 
 /// Whether this node applies the entries of a group, with the engine's own code around the machine.
@@ -48,6 +55,11 @@ pub(crate) struct NodeLink {
 impl NodeLink {
     pub(crate) fn new(directory: Arc<Directory>, deadline: Duration) -> NodeLink {
         NodeLink { directory, deadline, tasks: None, version: RangeVersion::FIRST }
+    }
+
+    /// The link for a program's handles. That of a map finds the ranges of its keys.
+    pub(crate) fn for_handles(self: Arc<Self>) -> Arc<dyn Link> {
+        if self.directory.machine.name() == MapMachine::NAME { Router::over(self) } else { self }
     }
 
     /// Hands a call to the shard of its group.
@@ -73,22 +85,23 @@ impl NodeLink {
 impl Link for NodeLink {
     fn call(
         &self,
-        Sending { group, is_write, is_typed, is_urgent, bytes, mut fallback }: Sending,
+        Sending { group, way, is_write, is_typed, is_urgent, bytes, mut fallback, .. }: Sending,
     ) -> Completion<CallAnswer> {
         // The shard holds such a call until it knows the level.
         if (is_typed || self.directory.machine.has_versions) && self.directory.lacks_level_for(&bytes) {
             fallback = Some(Arc::new(Fallback::new(Err(FormatError::new(DATING.what)))));
         }
-        self.ask_with(group, if is_write { Kind::Write } else { Kind::Read }, bytes, |call| Call {
-            fallback,
-            is_urgent,
-            version: self.version,
-            ..call
-        })
+        let kind = if is_write { Kind::Write } else { Kind::Read };
+        let (kind, version) = match way {
+            Way::Group => (kind, self.version),
+            Way::Range(version) => (kind, RangeVersion(version)),
+            Way::Across => (Kind::Node, RangeVersion::ANY),
+        };
+        self.ask_with(group, kind, bytes, |call| Call { fallback, is_urgent, version, ..call })
     }
 
     fn subscribe(&self, group: GroupId, prefix: &[u8]) -> Subscription {
-        hub(&self.directory, group).cloned().unwrap_or_default().subscribe(prefix)
+        hub(&self.directory, group).unwrap_or_default().subscribe(prefix)
     }
 
     fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
@@ -103,6 +116,10 @@ impl Link for NodeLink {
 
     fn wants_fallback(&self) -> bool {
         !self.directory.takes_named()
+    }
+
+    fn has_growing_map(&self) -> Option<bool> {
+        Some(self.directory.has_growing_map.load(std::sync::atomic::Ordering::Relaxed))
     }
 
     fn tasks(&self) -> Tasks {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::format::{Format, FormatError};
-use crate::state::{NotYet, Past, Tx, View};
+use crate::state::{Footprint, NotYet, Past, Span, Tx, View};
 
 /// A group's state machine: functions over an ordered map of bytes, which the engine stores and replicates.
 ///
@@ -23,6 +23,9 @@ pub trait Machine: 'static {
     /// Whether the engine [dates](crate::Dating) the watched keys. Only the map has that.
     #[doc(hidden)]
     const IS_DATED: bool = false;
+    /// A key with this prefix is work that the leader of its range has left for other ranges.
+    #[doc(hidden)]
+    const CHORES: Option<&'static [u8]> = None;
 
     /// The type of commands. A command that the version in force cannot read is refused before it enters the log.
     type Command: Serialize + DeserializeOwned;
@@ -74,6 +77,30 @@ pub trait Machine: 'static {
     #[doc(hidden)]
     fn needs_dating(_command: &Self::Command) -> bool {
         false
+    }
+
+    /// What a command needs of the locks of its range.
+    #[doc(hidden)]
+    fn footprint(_command: &Self::Command) -> Footprint {
+        Footprint::default()
+    }
+
+    /// The same for a query.
+    #[doc(hidden)]
+    fn footprint_of_query(_query: &Self::Query) -> Footprint {
+        Footprint::default()
+    }
+
+    /// The machine's keys that move with some keys of its program, ascending.
+    #[doc(hidden)]
+    fn stored_spans(_keys: &Span) -> Vec<Span> {
+        Vec::new()
+    }
+
+    /// The item outside of those spans that belongs to one within.
+    #[doc(hidden)]
+    fn companion(_key: &[u8], _value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        None
     }
 
     /// Takes the place of [`Machine::query`] once the keys are dated.

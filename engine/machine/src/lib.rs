@@ -22,7 +22,10 @@ pub mod format_spec {}
 pub use definition::{Entry, Machine, Older};
 pub use format::FormatError;
 #[doc(hidden)]
-pub use state::{DatedWrites, Dating, MISSING, Revisions, Span, UNDATED};
+pub use state::{
+    Attempt, Cutover, DatedWrites, Dating, Footprint, Growth, Inflow, MISSING, Marks, Revisions, Span,
+    Standing, UNDATED, next_revision, number_of,
+};
 pub use state::{
     Ends, Items, KEY_BYTES_MAX, Key, KeyPrefix, KeyRange, Keys, NotYet, Prefix, Read, Rows, TIMER_BYTES_MAX,
     Table, Tx, VALUE_BYTES_MAX, View, Walk, Writes,

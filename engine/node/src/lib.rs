@@ -9,15 +9,11 @@ pub mod base;
 
 pub mod app;
 
-pub mod ordered;
-
 pub mod members;
 
 pub mod balance;
 
 pub mod data_dir;
-
-pub mod backup;
 
 pub mod compat;
 
@@ -33,11 +29,15 @@ pub mod request;
 
 pub mod transactions;
 
-pub mod moves;
-
 pub mod metrics;
 
 pub mod directory;
+
+pub mod moves;
+
+pub mod ordered;
+
+pub mod backup;
 
 pub mod observe;
 

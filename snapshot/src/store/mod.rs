@@ -8,6 +8,7 @@ mod item;
 mod layers;
 mod loan;
 mod memtable;
+mod quantiles;
 mod read_snapshot;
 mod rows;
 pub(crate) mod saved;

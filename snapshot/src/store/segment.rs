@@ -118,7 +118,7 @@ impl Segment {
 
     /// The first item from a slot on. `slot` moves behind it.
     pub(super) fn next_unsorted(&self, slot: &mut usize) -> Option<&Item> {
-        self.slots[*slot..].iter().inspect(|_| *slot += 1).flatten().next()
+        self.slots.get(*slot..)?.iter().inspect(|_| *slot += 1).flatten().next()
     }
 
     #[inline]

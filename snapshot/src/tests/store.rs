@@ -170,3 +170,25 @@ fn a_large_range_is_deleted_unread_and_its_room_comes_back() {
     assert!(group.loader.folder.live_bytes() < before / 20);
     assert_eq!((group.serve(count).0, group.store.range_tombstones()), (200, &Default::default()));
 }
+
+#[test]
+fn landmarks_divide_the_keys_of_files_and_memory_by_size() {
+    let mut group = Group::new(0, 64 << 20);
+    let middle = |store: &Store, start: &[u8]| {
+        let all = store.landmarks((start, None));
+        let mut rest = all.iter().map(|(_, bytes)| bytes).sum::<u64>() / 2;
+        let found = all.iter().find(|(_, bytes)| rest.checked_sub(*bytes).map(|left| rest = left).is_none());
+        found.expect("some keys").0.to_vec()
+    };
+    for number in 0..8000 {
+        group.store.put(&key(number), (&[1; 1000], b""), |_| ());
+        if number == 5999 {
+            assert!((key(2500)..key(3500)).contains(&middle(&group.store, b"")));
+            group.flush();
+        }
+    }
+    group.serve(|store| store.get(&key(0)).map(drop));
+    assert!((3_500_000..4_700_000).contains(&group.store.bytes_within((&key(4000), None))));
+    assert!((key(3500)..key(4700)).contains(&middle(&group.store, b"")));
+    assert!((key(5500)..key(6600)).contains(&middle(&group.store, &key(4000))));
+}

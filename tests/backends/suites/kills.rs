@@ -44,9 +44,11 @@ fn the_suites_pass_while_leaders_are_killed() {
     };
     let (mut nodes, mut kills) = (Vec::from_iter((0..3).map(start)), 0);
     let mut suites = Command::new(std::env::current_exe().unwrap());
-    let mut suites = Process::start(
-        suites.env(crate::CLUSTER, clients.join(",")).args(["--test-threads=1", "--skip=kills::"]),
-    );
+    let mut suites = Process::start(suites.env(crate::CLUSTER, clients.join(",")).args([
+        "--test-threads=1",
+        "--skip=kills::",
+        "--skip=ranges::",
+    ]));
     for (number, line) in (1..).zip(BufReader::new(suites.0.stdout.take().unwrap()).lines()) {
         println!("{}", line.unwrap());
         if number % TESTS_PER_KILL == 0

@@ -1,10 +1,11 @@
-//! The suites run on a `Database`, and once more through a client of three processes whose leaders are killed.
+//! The suites run on a `Database`, and through a client: of three processes whose leaders are killed, and of a map whose ranges change.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod gluesql;
 mod kills;
 mod kvdb;
+mod ranges;
 #[path = "../sql/storage.rs"]
 mod storage;
 

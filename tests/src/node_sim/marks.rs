@@ -21,6 +21,8 @@ pub enum Reached {
 
 use Reached::{BySeeds, Elsewhere};
 
+/// Needs a map that grows.
+const GROWING: &str = "tests/it/scripted_sim.rs: the scripts of a growing map reach it";
 /// Needs several segments in flight at one crash.
 const CRASHES: &str = "tests/quick/raftlog/marks.rs: crashes of logs alone reach it";
 /// Needs rot that nothing newer replaced: a few seeds in thousands have that.
@@ -151,6 +153,8 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("extract.given_up", Reached::ByMovingSeeds),
     ("extract.begins_empty", Reached::ByMovingSeeds),
     ("extract.refounded", Reached::ByMovingSeeds),
+    ("growing.cut_over", Elsewhere(GROWING)),
+    ("growing.reported_late", Elsewhere(GROWING)),
     ("moving.step", Reached::ByMovingSeeds),
     ("moving.committed", Reached::ByMovingSeeds),
     ("moving.wiped", Reached::ByMovingSeeds),

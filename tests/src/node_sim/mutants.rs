@@ -6,7 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::library::{cold_keys, locks, map_transactions, updates};
+use super::library::{cold_keys, growing, locks, map_transactions, updates};
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
@@ -293,6 +293,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("map.reservation_not_polled", "plain writes do not wait for another program's transaction"),
     ("map.dead_reservation_brakes", "plain writes wait for an expired reservation"),
     ("map.reservation_ignored", "a transaction changes what an older one has reserved"),
+    ("growing.change_not_sent_again", "a key that changes while its range moves arrives with its old value"),
+    ("growing.counts_not_summed", "a scan over ranges may lose keys before its transaction commits"),
+    ("growing.cut_not_checked", "a transaction reads a further range, though its earlier reads are outdated"),
+    ("growing.history_stays", "the history of a range's keys does not move with them"),
+    ("growing.id_not_recalled", "a command over ranges is applied again under its id"),
+    ("growing.lease_ends_at_home", "a lease that ends leaves its keys in other ranges"),
+    ("growing.read_passes_locks", "a read of a range does not wait for a prepared transaction"),
+    ("growing.reads_not_locked", "a transaction over ranges locks only what it writes"),
+    ("growing.revisions_fall", "a group that takes keys counts on from its own revision"),
+    ("growing.snapshot_passes_locks", "a snapshot of a range does not wait for a prepared transaction"),
+    ("growing.watch_repeats", "a watch gets the changes again that have moved with its keys"),
+    ("growing.write_overtakes", "a write passes an earlier one of its key that a move has held up"),
     ("range.not_compared", "a leader takes a request that was planned for an earlier range"),
     (
         "range.unlocked_before_apply",
@@ -570,6 +582,18 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.not_compared", updates::an_old_program_joins),
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
+    ("growing.change_not_sent_again", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.counts_not_summed", growing::transactions_span_ranges),
+    ("growing.cut_not_checked", growing::transactions_span_ranges),
+    ("growing.history_stays", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.id_not_recalled", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.lease_ends_at_home", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.read_passes_locks", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.reads_not_locked", growing::transactions_span_ranges),
+    ("growing.revisions_fall", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.snapshot_passes_locks", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.watch_repeats", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.write_overtakes", growing::writes_keep_their_order),
     ("map.write_skew", map_transactions::transactions_are_serializable),
     ("map.deleted_key_unnoticed", map_transactions::transactions_are_serializable),
     ("map.phantom", map_transactions::transactions_are_serializable),

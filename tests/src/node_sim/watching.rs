@@ -22,9 +22,7 @@ impl World {
         let Process::Up(node) = &mut here.process else { return };
         let place = (node_id, life, shard);
         let dir = self.home.dir(machine, life);
-        if self.profile.regroups {
-            self.checks.files.forget(place, |group| node.table().is_retired(group));
-        }
+        self.checks.files.forget(place, |group| node.table().is_retired(group));
         let placement = self.profile.placement;
         if placement.is_some() && node.table().placing.is_placed() {
             self.checks.files.forget(place, |group| node.raft(shard, group).is_none());

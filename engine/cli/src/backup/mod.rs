@@ -21,6 +21,7 @@ use crate::process::progress::Amount;
 use crate::process::scratch::Scratch;
 use crate::process::streams;
 use fetch::FetchError;
+use net::ranges::{GroupRange, RangeVersion};
 use node::backup::catalog::{Catalog, Group, gaps, slots_text};
 use node::backup::{SLOTS_HAVE_MOVED, prepare};
 use node::base::address::without_login;
@@ -151,9 +152,14 @@ fn take_groups(
 ) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
     let _hold = crate::cluster::balance::Hold::take(targets);
-    let table = status::layout(targets)?.table;
-    let (look, wanted) = look_for(targets, extent)?;
-    let is_whole = wanted == look.groups();
+    let layout = status::layout(targets)?;
+    let ((look, wanted), table) = (look_for(targets, extent)?, layout.table);
+    let (is_whole, has_grown) = (wanted == look.groups(), table.last_range.is_some_and(|last| last > 1));
+    if has_grown && !is_whole {
+        return Err(Failure::unavailable(
+            "a range has no leader, and the backup of a growing map has all of them",
+        ));
+    }
     if wanted.is_empty() && !is_whole {
         return Err(Failure::unavailable("no group serves"));
     }
@@ -167,17 +173,23 @@ fn take_groups(
     }
     let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
     let is_redis = status::machine(&look.addresses())?.is_none();
-    let has_move = table.slot_move.is_some();
-    let at_one_moment = || moment::back_up((&look, has_move), out, wait, &amount);
-    let groups = match if is_redis && is_whole { at_one_moment()? } else { None } {
-        Some(groups) => groups,
-        None if has_move && is_whole => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
+    let needs_moment = table.slot_move.is_some() || has_grown;
+    let at_one_moment = || moment::back_up((&look, needs_moment), out, wait, &amount);
+    let (groups, map) = match if (is_redis || has_grown) && is_whole { at_one_moment()? } else { None } {
+        Some(copied) => copied,
+        None if needs_moment && is_whole => return Err(Failure::unavailable(SLOTS_HAVE_MOVED)),
         None => {
             let groups = wanted.into_iter().map(from_leader).collect::<Result<_, _>>();
             if table_version(&look)? != table.version {
                 return Err(Failure::unavailable(SLOTS_HAVE_MOVED));
             }
-            groups?
+            (
+                groups?,
+                moment::map_ranges(
+                    &layout,
+                    &[GroupRange { group: raft::GroupId(1), slots: 0..0, version: RangeVersion::FIRST }],
+                )?,
+            )
         }
     };
     amount.clear();
@@ -192,6 +204,7 @@ fn take_groups(
     let catalog = Catalog {
         has_moved_slots: table_version(&look)? > 0,
         missing: if is_whole { Vec::new() } else { gaps(groups.iter().flat_map(|group| &group.slots)) },
+        map,
         ..Catalog::new(cluster, machine.map(|machine| machine.id), began, groups)
     };
     catalog.write(out).map_err(|error| failed(error, out))?;

@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use super::fetch::{self, ANSWER_TIMEOUT, FetchError};
 use super::{ATTEMPTS_MAX, remove_begun};
 use crate::cluster::leaders::{Leader, Look};
+use crate::cluster::status::{self, Layout};
 use crate::process::progress::Amount;
 use net::ranges::GroupRange;
-use node::backup::catalog::Group;
+use node::backup::SLOTS_HAVE_MOVED;
+use node::backup::catalog::{Group, MapRanges};
 use node::request::files::GroupMoment;
 use tool::connection::client::{Client, ClientError};
 use tool::connection::resp::Reply;
@@ -18,15 +20,26 @@ use tool::terminal::exit::Failure;
 /// A larger group is verified when all are copied, because the node drops the files of a backup that is silent for long.
 const VERIFIED_AT_ONCE_BYTES: u64 = 64 << 20;
 
+/// The groups of a backup, and their ranges if they are those of a growing map.
+pub(super) type Copied = (Vec<Group>, Option<MapRanges>);
+
+/// The ranges of a growing map that were saved, with the first keys that a node knows.
+pub(super) fn map_ranges(layout: &Layout, saved: &[GroupRange]) -> Result<Option<MapRanges>, Failure> {
+    let first_key = |group: raft::GroupId| layout.first_keys.0.get(&group.0).cloned();
+    let of =
+        |last| MapRanges::of(saved, last, first_key).ok_or_else(|| Failure::unavailable(SLOTS_HAVE_MOVED));
+    layout.table.last_range.map(of).transpose()
+}
+
 /// Copies all groups from one node after the other, until one gives them all. `None`: no transactions span these groups.
 pub(super) fn back_up(
-    (look, has_move): (&Look, bool),
+    (look, needs_moment): (&Look, bool),
     out: &Path,
     wait: Duration,
     amount: &Amount,
-) -> Result<Option<Vec<Group>>, Failure> {
+) -> Result<Option<Copied>, Failure> {
     // The only group comes from its leader, unless the nodes that could confirm that one are out of this tool's reach.
-    let is_direct = !has_move
+    let is_direct = !needs_moment
         && matches!(look.groups()[..], [only] if look.leader(only).is_ok() || !look.hears_of_leader(only));
     let nodes = look.nodes().filter(|_| !is_direct);
     for (attempt, node) in (1..).zip(nodes.collect::<Vec<_>>().into_iter().cycle()) {
@@ -50,12 +63,16 @@ fn copy_all(
     out: &Path,
     wait: Duration,
     (amount, begun): (&Amount, &mut Vec<u32>),
-) -> Result<Option<Vec<Group>>, FetchError> {
+) -> Result<Option<Copied>, FetchError> {
     let mut client = Client::connect(address, ANSWER_TIMEOUT)?;
     let (moment, mut groups, mut unverified) = (take_moment(&mut client, wait)?, Vec::new(), Vec::new());
     if moment.is_empty() {
         return Ok(None);
     }
+    let saved = Vec::from_iter(moment.iter().map(|own| own.range.clone()));
+    let map = status::layout(&[address])
+        .and_then(|layout| map_ranges(&layout, &saved))
+        .map_err(FetchError::Again)?;
     for GroupMoment { range: GroupRange { group: id, slots, .. }, index } in moment {
         begun.push(id.0);
         let (slots, last) = (vec![(slots.start, slots.end - 1)], index.0);
@@ -78,7 +95,7 @@ fn copy_all(
     }
     drop(client);
     unverified.into_iter().try_for_each(|(at, files)| files.keep(&groups[at], node))?;
-    Ok(Some(groups))
+    Ok(Some((groups, map)))
 }
 
 /// Each group with the entry at which the node has saved it.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use net::slot::SLOT_COUNT;
+use node::members::key_of_text;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::{output, quantity};
 
@@ -20,6 +21,9 @@ const LEARNED_WITHIN: Duration = Duration::from_secs(10);
 
 const GIVEN_UP: &str = "the move was cancelled or undone. If nobody has asked for that, it was given up: deadlines of hash fields do not move between groups whose times differ, \
     as they can after the clocks were set back";
+
+const NO_BOUNDARY: &str =
+    "the move was cancelled or undone. If nobody has asked for that, the range has too few keys to split";
 
 /// List, split, merge and move the groups of a running cluster
 #[derive(Debug, Parser)]
@@ -42,11 +46,12 @@ enum Action {
     },
     /// Give the upper slots of a group to a new group, in the background
     Split {
-        /// The group
-        group: u32,
-        /// The first slot of the new group [default: the middle of the range]
-        #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u16).range(1..i64::from(SLOT_COUNT)))]
-        at: Option<u16>,
+        /// The group. A map finds it by `--at`
+        #[arg(required_unless_present = "at")]
+        group: Option<u32>,
+        /// The first slot of the new group, or in a growing map its first key, with \xNN for any byte [default: the middle of the range]
+        #[arg(long, value_name = "SLOT|KEY")]
+        at: Option<String>,
         #[command(flatten)]
         waiting: Waiting,
     },
@@ -103,23 +108,71 @@ pub(crate) fn run(args: &GroupArgs) -> Result<(), Failure> {
         Action::Split { group, at, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
             let targets = with_other_nodes(&targets)?;
-            let at = first_new_slot(find(&layout, *group)?, *at)?;
-            command(&targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
-            follow(&targets, waiting.wait, (*group, layout.table.version), |layout| layout.has_boundary(at))
+            match at.as_deref() {
+                Some(key) if layout.table.last_range.is_some() => {
+                    split_at_key((&targets, &layout), *group, key, waiting)
+                }
+                slot => split_at_slot((&targets, &layout), *group, slot, waiting),
+            }
         }
         Action::Cancel { group, waiting } => cancel(*group, waiting),
         Action::Move { group, from, to, waiting } => move_replica(*group, [*from, *to], waiting),
         Action::Merge { group, into, waiting } => {
             let (targets, layout) = open(&waiting.target)?;
             let targets = with_other_nodes(&targets)?;
-            let [from, into] =
-                [find(&layout, *group)?, find(&layout, *into)?].map(|group| group.id.to_string());
-            command(&targets, &[b"RINGRAFT", b"GROUP", b"MERGE", from.as_bytes(), into.as_bytes()])?;
-            follow(&targets, waiting.wait, (*group, layout.table.version), |layout| {
-                find(layout, *group).is_err()
-            })
+            let [from, into] = [find(&layout, *group)?.id, find(&layout, *into)?.id];
+            let words = [from, into].map(|id| id.to_string());
+            command(&targets, &[b"RINGRAFT", b"GROUP", b"MERGE", words[0].as_bytes(), words[1].as_bytes()])?;
+            // Of two ranges of a map the upper one goes.
+            let upper = layout.groups.iter().rev().map(|own| own.id).find(|id| [from, into].contains(id));
+            let goes = layout.table.last_range.and(upper).unwrap_or(from);
+            follow(&targets, waiting.wait, (goes, layout.table.version), |layout| find(layout, goes).is_err())
         }
     }
+}
+
+/// The nodes to ask, and their groups.
+type Cluster<'c> = (&'c [SocketAddr], &'c Layout);
+
+fn split_at_slot(
+    (targets, layout): Cluster<'_>,
+    group: Option<u32>,
+    at: Option<&str>,
+    waiting: &Waiting,
+) -> Result<(), Failure> {
+    let group = group
+        .ok_or_else(|| Failure::usage("name the group to split: `ringraft group ls` shows the groups"))?;
+    let slot = |text: &str| {
+        text.parse()
+            .map_err(|_| Failure::usage(format!("--at is a slot from 1 to {}, not {text:?}", SLOT_COUNT - 1)))
+    };
+    let at = first_new_slot(find(layout, group)?, at.map(slot).transpose()?)?;
+    command(targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
+    // The slots of a map's ranges can be given out anew.
+    let owners = |layout: &Layout| layout.groups.iter().filter(|own| !own.slots.is_empty()).count();
+    follow(targets, waiting.wait, (group, layout.table.version), |now| match layout.table.last_range {
+        Some(_) => owners(now) > owners(layout),
+        None => now.has_boundary(at),
+    })
+}
+
+fn split_at_key(
+    (targets, layout): Cluster<'_>,
+    group: Option<u32>,
+    text: &str,
+    waiting: &Waiting,
+) -> Result<(), Failure> {
+    let key = key_of_text(text)
+        .ok_or_else(|| Failure::usage(r"a backslash in a key begins \xNN, or is doubled"))?;
+    let owner =
+        layout.first_keys.keys().filter(|(first, _)| *first < key).max().map_or(1, |(_, group)| group);
+    if group.is_some_and(|group| group != owner) {
+        return Err(Failure::usage(format!("that key lies in the range of group {owner}")));
+    }
+    command(targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", b"KEY", &key])?;
+    follow(targets, waiting.wait, (owner, layout.table.version), |now| {
+        now.first_keys.keys().any(|(first, _)| first == key)
+    })
 }
 
 fn move_replica(group: u32, [from, to]: [u16; 2], waiting: &Waiting) -> Result<(), Failure> {
@@ -215,12 +268,13 @@ fn cancel(group: u32, waiting: &Waiting) -> Result<(), Failure> {
 /// The nodes to ask, and their groups.
 pub(super) fn open(target: &Target) -> Result<(Vec<SocketAddr>, Layout), Failure> {
     let targets = target.resolve()?;
-    match status::machine(&targets)? {
+    let layout = status::layout(&targets)?;
+    match status::machine(&targets)?.filter(|_| layout.table.last_range.is_none()) {
         Some(machine) => Err(Failure::usage(format!(
-            "only groups of Redis's keys split and merge: this cluster runs {}",
+            "only groups of Redis's keys split and merge, and those of a map after `Engine::grow_map`: this cluster runs {}",
             machine.id
         ))),
-        None => status::layout(&targets).map(|layout| (targets, layout)),
+        None => Ok((targets, layout)),
     }
 }
 
@@ -258,9 +312,15 @@ fn follow(
     loop {
         let state = match status::layout(targets) {
             Ok(layout) => match layout.table.slot_move.filter(|slot_move| slot_move.from == from) {
-                Some(slot_move) if wait.is_some() && !has_ended(&layout) => slot_move.to_string(),
+                Some(_) if wait.is_some() && !has_ended(&layout) => {
+                    layout.table.move_text().unwrap_or_default()
+                }
+                // The new group of a cancelled split has still to go, and no other move can begin until then.
+                None if !has_ended(&layout) && layout.table.slot_move.is_some_and(|own| own.to == from) => {
+                    layout.table.move_text().unwrap_or_default()
+                }
                 None if !has_ended(&layout) && layout.table.version > version + 1 => {
-                    return Err(Failure::failed(GIVEN_UP));
+                    return Err(Failure::failed(layout.table.last_range.map_or(GIVEN_UP, |_| NO_BOUNDARY)));
                 }
                 None if !has_ended(&layout) => "the node has not heard of the move".to_owned(),
                 _ => return output::print(listed(&layout)),
@@ -310,12 +370,17 @@ pub(crate) fn split_for(targets: &[SocketAddr], bytes: u64) -> Result<(), Failur
 }
 
 fn listed(layout: &Layout) -> String {
-    let mut table = output::table(&["group", "slots", "leader", "voters"]);
+    let mut table = output::table(&["group", layout.first_keys.heading(), "leader", "voters"]);
     for group in &layout.groups {
         let leader = group.leader.map_or("-".to_owned(), |node| node.to_string());
-        table.add_row([group.id.to_string(), status::slots(group), leader, status::members(group)]);
+        table.add_row([
+            group.id.to_string(),
+            layout.first_keys.owned_by(group),
+            leader,
+            status::members(group),
+        ]);
     }
-    layout.table.slot_move.map_or(table.to_string(), |slot_move| format!("{table}\n{slot_move}"))
+    layout.table.move_text().map_or(table.to_string(), |slot_move| format!("{table}\n{slot_move}"))
 }
 
 #[cfg(test)]

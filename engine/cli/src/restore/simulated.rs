@@ -173,6 +173,7 @@ impl Backup {
     pub fn finish(self, began_unix_s: u64, ended_unix_s: u64) -> Result<(), String> {
         let catalog = Catalog {
             has_moved_slots: false,
+            map: None,
             missing: Vec::new(),
             format: catalog::FORMAT,
             machine: None,

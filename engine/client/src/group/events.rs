@@ -13,12 +13,14 @@ use super::handle::Handle;
 use crate::error::{QueryError, WatchError};
 use crate::link::feed::{Note, Subscription};
 use crate::link::lock;
+use crate::link::tasks::Tasks;
 
 /// What one entry has changed under the prefix of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// The entry's revision. Another watch can go on after it.
+    /// The entry's revision. Another watch can go on after it. If the prefix spans ranges of a growing map, it is the revision up to
+    /// which all of them have given their changes, and a watch that goes on after it can repeat some.
     pub revision: u64,
     /// The ranges that were deleted first, each from a key up to and without another. `None`: all keys that follow. The watch of a map has none.
     pub cleared: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -42,31 +44,53 @@ impl Event {
 /// Every change under a prefix, once and in order, as a `Stream`. It waits through changes of leader and times without a quorum,
 /// and ends after its first error.
 pub struct Events {
-    reading: Arc<Mutex<Reading>>,
+    stream: Eager<Result<Event, WatchError>>,
     ended: Option<WatchError>,
 }
 
 /// The stream of a watch. Until the program reads it, a background task looks for its first event, so that the history does not
 /// move past it.
-struct Reading {
-    stream: Peekable<BoxStream<'static, Result<Event, WatchError>>>,
+pub(crate) struct Eager<T>(Arc<Mutex<Reading<T>>>);
+
+struct Reading<T> {
+    stream: Peekable<BoxStream<'static, T>>,
     has_reader: bool,
 }
 
-impl Events {
-    pub(super) fn new<M: Machine>(handle: Handle<M>, mut prefix: Vec<u8>, seen: u64) -> Events {
-        prefix.truncate(KEY_BYTES_MAX + 1);
-        let (notes, tasks) = (handle.group().subscribe(&prefix), handle.group().tasks());
-        let watcher = Watcher { handle, prefix, notes, seen, goal: 0, ready: VecDeque::new() };
-        let stream = stream::unfold(watcher, async |mut watcher| Some((watcher.next().await, watcher)));
-        let reading = Arc::new(Mutex::new(Reading { stream: stream.boxed().peekable(), has_reader: false }));
+impl<T: Send + 'static> Eager<T> {
+    pub(crate) fn new(stream: BoxStream<'static, T>, tasks: &Tasks) -> Eager<T> {
+        let reading = Arc::new(Mutex::new(Reading { stream: stream.peekable(), has_reader: false }));
         let shared = Arc::downgrade(&reading);
         tasks.spawn(std::future::poll_fn(move |context| {
             let Some(shared) = shared.upgrade() else { return Poll::Ready(()) };
             let Reading { stream, has_reader: false } = &mut *lock(&shared) else { return Poll::Ready(()) };
             Pin::new(stream).poll_peek(context).map(drop)
         }));
-        Events { reading, ended: None }
+        Eager(reading)
+    }
+}
+
+impl<T> Stream for Eager<T> {
+    type Item = T;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let mut reading = lock(&self.0);
+        reading.has_reader = true;
+        reading.stream.poll_next_unpin(context)
+    }
+}
+
+impl<T> std::fmt::Debug for Eager<T> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Eager")
+    }
+}
+
+impl Events {
+    pub(super) fn new<M: Machine>(handle: Handle<M>, prefix: Vec<u8>, seen: u64) -> Events {
+        let (tasks, watcher) = (handle.group().tasks(), Watcher::new(handle, prefix, seen));
+        let stream = stream::unfold(watcher, async |mut watcher| Some((watcher.next().await, watcher)));
+        Events { stream: Eager::new(stream.boxed(), &tasks), ended: None }
     }
 
     /// The next event. A future that is dropped loses none.
@@ -87,10 +111,7 @@ impl Stream for Events {
         if self.ended.is_some() {
             return Poll::Ready(None);
         }
-        let mut reading = lock(&self.reading);
-        reading.has_reader = true;
-        let next = ready!(reading.stream.poll_next_unpin(context));
-        drop(reading);
+        let next = ready!(self.stream.poll_next_unpin(context));
         self.ended = next.as_ref().and_then(|next| next.as_ref().err().cloned());
         Poll::Ready(next)
     }
@@ -102,7 +123,8 @@ impl std::fmt::Debug for Events {
     }
 }
 
-struct Watcher<M> {
+/// The watch of one group.
+pub(crate) struct Watcher<M> {
     handle: Handle<M>,
     prefix: Vec<u8>,
     notes: Subscription,
@@ -114,7 +136,18 @@ struct Watcher<M> {
 }
 
 impl<M: Machine> Watcher<M> {
-    async fn next(&mut self) -> Result<Event, WatchError> {
+    pub(crate) fn new(handle: Handle<M>, mut prefix: Vec<u8>, seen: u64) -> Watcher<M> {
+        prefix.truncate(KEY_BYTES_MAX + 1);
+        let notes = handle.group().subscribe(&prefix);
+        Watcher { handle, prefix, notes, seen, goal: 0, ready: VecDeque::new() }
+    }
+
+    /// After an error: the revision up to which it has given out all changes.
+    pub(crate) fn seen(&self) -> u64 {
+        self.seen
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Event, WatchError> {
         if !M::WATCHED.is_some_and(|all| self.prefix.starts_with(all) || all.starts_with(&self.prefix)) {
             return Err(
                 QueryError::NotKnown(FormatError::new("Machine::WATCHED leaves out this prefix")).into()

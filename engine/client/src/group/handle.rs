@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 use super::events::Events;
 use super::{Group, check_size, propose_result, query_result};
 use crate::error::{ProposeError, QueryError};
-use crate::link::Sending;
 use crate::link::tasks::wait;
+use crate::link::{Sending, Way};
 
 /// The room that a command leaves for the id which a [`Client`](crate::Client) gives it.
 const OWN_ID_BYTES: usize = 32;
@@ -232,6 +232,8 @@ impl<M: Machine> Handle<M> {
         let fallback = self.group.link.wants_fallback().then(|| Arc::new(Fallback::new(postcard())));
         let request = Sending {
             group: self.group.id,
+            way: Way::Group,
+            epoch: None,
             is_write,
             is_typed: true,
             is_urgent: self.order == Order::Urgent,
@@ -286,7 +288,7 @@ fn check_postcard<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), Form
     again.map(drop).map_err(|_| FormatError::new("revisions, leases, and types that postcard cannot hold"))
 }
 
-fn no_answer(error: NoValue) -> QueryError {
+pub(crate) fn no_answer(error: NoValue) -> QueryError {
     match error {
         NoValue::Unreadable(cause) => QueryError::Answer(cause),
         NoValue::NotKnown(cause) => QueryError::NotKnown(cause),

@@ -4,8 +4,10 @@ mod events;
 mod handle;
 mod valve;
 
+pub(crate) use events::{Eager, Watcher};
 pub use events::{Event, Events};
 pub use handle::Handle;
+pub(crate) use handle::no_answer;
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use raft::GroupId;
 use crate::error::{ProposeError, QueryError};
 use crate::link::feed::Subscription;
 use crate::link::tasks::Tasks;
-use crate::link::{AwaitedSnapshot, Link, Sending};
+use crate::link::{AwaitedSnapshot, Link, Sending, Way};
 
 /// The largest command, in bytes: what one entry holds.
 pub const COMMAND_BYTES_MAX: usize = raft::COMMAND_BYTES_MAX;
@@ -117,12 +119,19 @@ impl Group {
     fn call(&self, is_write: bool, bytes: Vec<u8>) -> Completion<CallAnswer> {
         self.call_in_turn(Sending {
             group: self.id,
+            way: Way::Group,
+            epoch: None,
             is_write,
             is_typed: false,
             is_urgent: false,
             bytes,
             fallback: None,
         })
+    }
+
+    /// Its link, if that is of this type.
+    pub(crate) fn link_as<L: Link>(&self) -> Option<&L> {
+        (&*self.link as &dyn std::any::Any).downcast_ref()
     }
 
     pub(crate) fn subscribe(&self, prefix: &[u8]) -> Subscription {
@@ -144,7 +153,7 @@ fn check_size(bytes: usize, spare: usize) -> Result<(), ProposeError> {
     if bytes > bytes_max { Err(ProposeError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
-fn propose_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, ProposeError> {
+pub(crate) fn propose_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, ProposeError> {
     match answer {
         Some((Outcome::Done, bytes)) => Ok(bytes),
         Some((
@@ -165,12 +174,13 @@ fn propose_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, ProposeError> {
     }
 }
 
-fn query_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, QueryError> {
+pub(crate) fn query_result(answer: Option<CallAnswer>) -> Result<Vec<u8>, QueryError> {
     match answer {
         Some((Outcome::Done, bytes)) => Ok(bytes),
         Some((Outcome::Failed, _)) => Err(QueryError::Panicked),
         Some((Outcome::Stopped, _)) => Err(QueryError::Stopped),
         Some((Outcome::Busy, _)) => Err(QueryError::Overloaded),
+        Some((Outcome::Spans, _)) => Err(QueryError::SeveralRanges),
         Some(_) => Err(QueryError::Unavailable),
         None => Err(QueryError::Dead),
     }

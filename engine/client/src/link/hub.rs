@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, Mutex};
 
-use machine::call::changes::{News, Written};
+use machine::call::changes::{News, RANGE_CHANGED, Written};
 
 use super::feed::{Feed, Note, Subscription};
 use super::lock;
@@ -47,6 +47,10 @@ impl Hub {
             watchers.tell_all(&Note::Gap(watchers.revision));
         }
         for (revision, changes) in news.entries.iter().filter(|_| !watchers.feeds.is_empty()) {
+            if changes == RANGE_CHANGED {
+                watchers.tell_all(&Note::Gap(*revision));
+                continue;
+            }
             let mut by_prefix: BTreeMap<&[u8], Vec<u8>> = BTreeMap::new();
             for change in Written::decode_all(changes) {
                 watchers.each_prefix(change, |prefix| change.encode(by_prefix.entry(prefix).or_default()));

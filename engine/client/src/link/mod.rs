@@ -16,10 +16,26 @@ use raft::GroupId;
 use feed::Subscription;
 use tasks::Tasks;
 
+/// How a request reaches its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// As a request of its link for that group.
+    Group,
+    /// As one for the range of a growing map that has this version.
+    Range(u16),
+    /// It is for several ranges, and goes to the coordinator of the group's shard.
+    Across,
+}
+
 /// A command or query on its way from a handle.
+#[derive(Clone)]
 pub struct Sending {
     /// The group that is asked.
     pub group: GroupId,
+    /// How it gets there.
+    pub way: Way,
+    /// The [epoch](Link::epoch) of its route. `None`: it holds in any cluster.
+    pub epoch: Option<u32>,
     /// It is a command.
     pub is_write: bool,
     /// It is for a [`Machine`](machine::Machine), so a command can take an id.
@@ -36,7 +52,7 @@ pub struct Sending {
 pub type AwaitedSnapshot = Box<dyn Fn(u64) -> Option<Completion<LocalSnapshot>> + Send + Sync>;
 
 /// The way to the groups of a cluster.
-pub trait Link: Send + Sync + RefUnwindSafe {
+pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
     /// Sends a request. Its answer is dropped if the other side has ended.
     fn call(&self, request: Sending) -> Completion<CallAnswer>;
 
@@ -51,6 +67,16 @@ pub trait Link: Send + Sync + RefUnwindSafe {
     /// Whether the cluster may be below feature level 3.
     fn wants_fallback(&self) -> bool {
         false
+    }
+
+    /// Whether the cluster's map grows. `None`: only a refused call can show that.
+    fn has_growing_map(&self) -> Option<bool> {
+        Some(false)
+    }
+
+    /// How often another cluster has answered in place of the one before, as after a restore.
+    fn epoch(&self) -> u32 {
+        0
     }
 
     /// The clock and the background work of its handles.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_bytes::ByteBuf;
 
 use machine::format::Format;
-use machine::{KEY_BYTES_MAX, Span, VALUE_BYTES_MAX};
+use machine::{KEY_BYTES_MAX, Marks, Span, VALUE_BYTES_MAX};
 
 /// The longest key of a program.
 pub(super) const OWN_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
@@ -48,10 +48,40 @@ pub(super) enum Clause {
     SparesId,
     /// Bounds the history to this many bytes.
     History(u64),
+    /// In a part of a command over ranges: the keys that are put go with this lease, which the home has found alive.
+    Tied(u64),
+    /// In such a part: this lease has keys in other ranges.
+    Abroad(u64),
+    /// In such a part: reserves spans for a ticket, for this many milliseconds.
+    Reserve(u64, u64, Vec<Span>),
+    /// In such a part: the command has this refusal, or a condition that does not hold.
+    Refused(Option<Refusal>),
+    /// Deletes the next keys that an ended lease has in this range. False: some are left.
+    Sweep(u64),
+    /// All ranges have deleted the keys of this lease.
+    Swept(u64),
+}
+
+impl Clause {
+    /// Whether only the range that has the leases can apply it.
+    pub(super) fn is_of_lease(&self) -> bool {
+        matches!(self, Clause::Leased(_) | Clause::Grant(_) | Clause::Renew(_) | Clause::Revoke(_))
+    }
+}
+
+/// What a range finds of its part of a command.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Checked {
+    /// It would apply it. These are the numbers of keys in its read spans.
+    Holds(Vec<u64>),
+    /// A condition does not hold.
+    Fails,
+    /// It refuses the transaction.
+    Refused(Refusal),
 }
 
 /// What a transaction has read in its snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Reads {
     /// The snapshot's floor and revision.
     pub(super) at: (u64, u64),
@@ -59,6 +89,17 @@ pub(super) struct Reads {
     pub(super) keys: Vec<(ByteBuf, bool)>,
     /// Each with the number of its keys.
     pub(super) spans: Vec<(Span, u64)>,
+    /// In a growing map: the revision of each of the machine's keys, where that is higher.
+    #[serde(default, skip_serializing_if = "Marks::is_zero")]
+    pub(super) marks: Marks,
+}
+
+impl Reads {
+    /// Those of the same snapshot, before it has read anything.
+    #[cfg(feature = "node")]
+    pub(super) fn without_reads(&self) -> Reads {
+        Reads { at: self.at, marks: self.marks.clone(), ..Reads::default() }
+    }
 }
 
 /// How a transaction stands among those that want the same keys.
@@ -80,8 +121,8 @@ impl Priority {
 }
 
 /// Why a transaction has changed nothing.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Refusal {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
     /// The read that begins at this key has another result now.
     Conflict(ByteBuf),
     /// It would change what an older transaction has reserved.
@@ -91,8 +132,8 @@ pub(super) enum Refusal {
 }
 
 /// Why a number cannot be added to a value.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum NoSum {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoSum {
     NoCounter,
     Overflow,
 }
@@ -146,10 +187,23 @@ impl Commit {
     }
 
     pub(super) fn needs_dating(&self) -> bool {
-        use Clause::{Add, Clear, History, Reads, Release, SparesId};
-        self.clauses.iter().any(|clause| {
-            matches!(clause, Clear(_) | Add(..) | Reads(..) | Release(_) | SparesId | History(_))
+        let is_of_level_3 =
+            |clause: &Clause| clause.is_of_lease() || matches!(clause, Clause::Dated | Clause::Revision(..));
+        !self.clauses.iter().all(is_of_level_3)
+    }
+
+    /// What it has read, if it is a transaction.
+    pub(super) fn reads(&self) -> Option<(&Reads, Priority)> {
+        self.clauses.iter().find_map(|clause| {
+            if let Clause::Reads(reads, priority) = clause { Some((&**reads, *priority)) } else { None }
         })
+    }
+
+    /// The keys at which it keeps its place among the calls of its program. A transaction has no such place.
+    pub(super) fn ordered_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let is_ordered = self.reads().is_none();
+        let required = self.required.iter().filter(|(key, _)| key != super::LOCKS);
+        self.changes.iter().chain(required).map(|(key, _)| &key[..]).filter(move |_| is_ordered)
     }
 
     pub(super) fn adds(&self) -> impl Iterator<Item = (&ByteBuf, Addend)> {

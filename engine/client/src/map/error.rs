@@ -94,6 +94,9 @@ pub enum Expiry {
     /// The leader has changed, has revoked it, or has seen no read for a minute. A leader keeps no record of which.
     #[error("the leader does not hold it, as after a change of leader or a minute without a read")]
     NotHeld,
+    /// A closure of `transact` has gone on to a further range of a growing map, and what it had read has changed meanwhile.
+    #[error("what its transaction had read has changed before that read a further range")]
+    Changed,
     /// A scan was used after the commit of its transaction.
     #[error("its transaction has ended")]
     Ended,

@@ -6,6 +6,8 @@
 //! | `r` | a program's key that is undated or leased | its revision; with a lease also the lease and the key's number in that entry |
 //! | `g` | a lease | its time in milliseconds. A timer with the lease's id as its name ends it |
 //! | `k` | a lease, a revision, a number | the key that was put then. It counts only if the key's `r` and its revision agree |
+//! | `a` | a lease of a growing map | empty: the lease has keys in other ranges |
+//! | `e` | such a lease | empty: it has ended, and some range may still have its keys |
 //! | `l`, `m`, `t` | | in a map from before level 4, the keys that the last entries have changed: see `changed.rs` |
 //! | `w` | | the reservations of transactions: see `reservations.rs` |
 
@@ -19,6 +21,8 @@ pub(super) const DATA: u8 = b'd';
 pub(super) const REVISION: u8 = b'r';
 pub(super) const GRANTED: u8 = b'g';
 pub(super) const LEASED: u8 = b'k';
+pub(super) const ABROAD: u8 = b'a';
+pub(super) const ENDED: u8 = b'e';
 pub(super) const RESERVED: &[u8] = b"w";
 
 /// The machine's key for a program's key.
@@ -53,5 +57,9 @@ pub(super) fn span_under(first: u8, Span { start, end }: &Span) -> Span {
 
 /// The parts of a span beside the keys of locks, which transactions neither see nor delete. None is empty.
 pub(super) fn without_locks(span: &Span) -> Vec<Span> {
-    span.without(&[(LOCKS, span_of(&Prefix::new(LOCKS)).end.as_deref())])
+    span.without(&[(LOCKS, lock_keys().end.as_deref())])
+}
+
+pub(super) fn lock_keys() -> Span {
+    span_of(&Prefix::new(LOCKS))
 }

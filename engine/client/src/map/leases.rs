@@ -12,7 +12,7 @@ use serde_bytes::ByteBuf;
 
 use super::command::{Clause, Commit, Pair};
 use super::machine::{Found, Question};
-use super::{Answer, Batch, Map, MapError, MapMachine, bytes, wrong_answer};
+use super::{Answer, Batch, Map, MapError, MapMachine, Router, bytes, wrong_answer};
 use crate::group::Handle;
 use crate::link::lock;
 
@@ -20,6 +20,11 @@ use crate::link::lock;
 const TIME_MIN: Duration = Duration::from_millis(100);
 /// A longer one counts as this long: a century.
 const TIME_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// The pause between two looks whether all keys of a revoked lease are gone.
+const SWEEP_PAUSE: Duration = Duration::from_millis(5);
+/// No log has so high an index, and the microseconds since 1970 have been higher since 1979.
+const TIMED_REVISION_MIN: u64 = 1 << 48;
 
 /// A program's claim to be alive. It is renewed in the background, three times within its time, and revoked when it is dropped.
 /// Without a renewal it ends after its time. The keys that were put with it are deleted then.
@@ -44,8 +49,11 @@ impl Floor {
         }
     }
 
-    /// The token of a lease.
+    /// The token of a lease. The revisions of a growing map are times, as floors are, and so need none.
     pub(super) fn token(&self, lease: u64) -> u64 {
+        if lease >= TIMED_REVISION_MIN {
+            return lease;
+        }
         token_floor::of(self.0.as_ref().map(|value| &value[..])).saturating_add(lease)
     }
 
@@ -208,7 +216,22 @@ impl Lease {
     fn end(&mut self) -> Answer<()> {
         self.renewals = None;
         let revoked = self.handle.propose(&self.floor.command(Clause::Revoke(self.id)));
-        Answer::new(async move { Ok(revoked.await.map(drop)?) })
+        let (handle, id) = (self.handle.clone(), self.id);
+        Answer::new(async move {
+            let mut is_over = revoked.await? || Router::of(handle.group()).is_none();
+            // The other ranges of a growing map delete its keys in the background.
+            while !is_over {
+                let Found::Ended(leases) = handle.query(&Question::Ended(id)).await? else {
+                    return Err(wrong_answer());
+                };
+                is_over = leases.first() != Some(&id);
+                if !is_over {
+                    let tasks = handle.group().tasks();
+                    tasks.until(tasks.now() + SWEEP_PAUSE).await;
+                }
+            }
+            Ok(())
+        })
     }
 }
 

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 
-use futures_util::future::{Either, select};
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::future::{Either, join_all, select};
+use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, stream};
 use machine::VALUE_BYTES_MAX;
 
-use super::{Answer, Batch, Item, Map, MapError};
+use super::command::Commit;
+use super::{Answer, Batch, Item, Map, MapError, Router};
 use crate::error::ProposeError;
 
 /// A batch ends with this many keys or bytes. That is about a millisecond of its group's time.
@@ -59,6 +60,18 @@ impl Map {
         self.load_items(items.map(|(key, value)| Ok((key.into(), value.into())))).await
     }
 
+    /// Sends a sorted batch. Each range of a growing map gets its keys as a batch of its own, since no load is atomic.
+    fn send_apart(&self, batch: &Batch) -> Answer<()> {
+        let Some(routes) = Router::of(self.ranges[0].1.group()).map(Router::routes) else {
+            return Answer::new(self.send(batch).map_ok(drop));
+        };
+        let parts = batch.commit.changes.chunk_by(|(one, _), (next, _)| routes.of(one) == routes.of(next));
+        let commit = |changes: &[_]| Commit { changes: changes.to_vec(), ..Commit::default() };
+        let all =
+            join_all(parts.map(|changes| self.send(&Batch { commit: commit(changes), ..Batch::new() })));
+        Answer::new(async move { all.await.into_iter().try_for_each(|answer| answer.map(drop)) })
+    }
+
     pub(super) async fn load_items(
         &self,
         items: impl Stream<Item = Result<Item, MapError>>,
@@ -81,7 +94,7 @@ struct Load<'m> {
     batch: Batch,
     bytes: usize,
     range: usize,
-    under_way: VecDeque<(Answer<(u64, bool)>, Batch)>,
+    under_way: VecDeque<(Answer<()>, Batch)>,
     loaded: u64,
 }
 
@@ -140,12 +153,12 @@ impl Load<'_> {
         if !batch.commit.changes.is_empty() {
             // Each replica would have to sort them otherwise.
             batch.commit.changes.sort_by(|(one, _), (other, _)| one.cmp(other));
-            self.under_way.push_back((Answer::new(self.map.send(&batch)), batch));
+            self.under_way.push_back((self.map.send_apart(&batch), batch));
             self.bytes = 0;
         }
         while self.under_way.len() > window {
             match (&mut self.under_way[0].0).await {
-                Ok(_) => {
+                Ok(()) => {
                     self.loaded +=
                         self.under_way.pop_front().map_or(0, |(_, batch)| batch.commit.changes.len() as u64);
                     sendings = 1;
@@ -158,7 +171,7 @@ impl Load<'_> {
                     self.map.ranges[0].1.group().tasks().back_off().await;
                     self.under_way
                         .iter_mut()
-                        .for_each(|(answer, batch)| *answer = Answer::new(self.map.send(batch)));
+                        .for_each(|(answer, batch)| *answer = self.map.send_apart(batch));
                     sendings += 1;
                 }
                 Err(error) => {

@@ -12,7 +12,9 @@ mod leases;
 mod load;
 mod locks;
 mod machine;
+mod ranges;
 mod reading;
+mod spanning;
 mod table;
 mod transaction;
 mod updates;
@@ -35,6 +37,11 @@ pub use leases::Lease;
 pub use load::LoadError;
 pub use locks::{Holder, LOCKS, Lock};
 pub use machine::MapMachine;
+#[cfg(feature = "node")]
+#[doc(hidden)]
+pub use ranges::Coordination;
+#[doc(hidden)]
+pub use ranges::Router;
 pub use reading::{Cursor, Iter, ReadTable, Reader, Scan, Snapshot};
 pub use table::{MapTable, RowChanges};
 pub use transaction::{Transaction, WriteTable};
@@ -270,10 +277,23 @@ impl Map {
             move |[from, to]: [Bound<ByteBuf>; 2], limit| Question::Page(from, to, descending, limit);
         // On its way at once, as all that is asked of a group.
         let mut asked = groups.last().map(|group| group.query(&question(ends.clone(), limit)));
+        let (queues, poller) = (self.queues.clone(), self.poller.clone());
         Answer::new(async move {
             let mut page = Vec::new();
             while let Some(answer) = asked.take() {
-                let Found::Page(more) = answer.await? else { return Err(wrong_answer()) };
+                let more = match answer.await {
+                    Ok(Found::Page(more)) => more,
+                    Err(QueryError::SeveralRanges) => {
+                        let map = Map {
+                            ranges: Vec::from_iter(groups.pop().map(|own| (Vec::new(), own))),
+                            queues,
+                            poller,
+                        };
+                        page.extend(map.page_over_ranges(ends.into(), descending, limit - page.len()).await?);
+                        break;
+                    }
+                    other => return Err(other.map_or_else(MapError::from, |_| wrong_answer())),
+                };
                 page.extend(more.items());
                 match page.last().filter(|_| more.is_full()) {
                     Some((last, _)) => ends[usize::from(descending)] = Bound::Excluded(bytes(last.clone())),
@@ -290,11 +310,13 @@ impl Map {
 
     /// The entry of the last change in the range that has `key`. [`Watch::changes`] behind it misses nothing that later reads do not see.
     pub fn last_entry(&self, key: impl AsRef<[u8]>) -> Answer<u64> {
-        let asked = self.group_of(key.as_ref()).query(&Question::LastEntry);
+        let group = self.group_of(key.as_ref()).clone();
+        let asked = group.query(&Question::LastEntry);
         Answer::new(async move {
-            match asked.await? {
-                Found::LastEntry(index) => Ok(index),
-                _ => Err(wrong_answer()),
+            match asked.await {
+                Ok(Found::LastEntry(index)) => Ok(index),
+                Err(QueryError::SeveralRanges) => spanning::revision(&group).await,
+                other => Err(other.map_or_else(MapError::from, |_| wrong_answer())),
             }
         })
     }
@@ -306,7 +328,13 @@ impl Map {
 
     /// [`Map::revision`] of the range that has `key`, in a map that is spread.
     pub fn revision_beside(&self, key: impl AsRef<[u8]>) -> Answer<u64> {
-        let asked = self.group_of(key.as_ref()).revision();
-        Answer::new(async move { Ok(asked.await?) })
+        let group = self.group_of(key.as_ref()).clone();
+        let asked = group.revision();
+        Answer::new(async move {
+            match asked.await {
+                Err(QueryError::SeveralRanges) => spanning::revision(&group).await,
+                revision => Ok(revision?),
+            }
+        })
     }
 }

@@ -6,12 +6,13 @@ use std::task::{Context, Poll, ready};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use machine::call::changes::Written;
-use machine::{Key, Table};
+use machine::{Key, Marks, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::keys::{DATA, own};
+use super::keys::DATA;
 use super::leases::Floor;
+use super::ranges::following::follow;
 use super::{Change, Cursor, Map, MapError, MapMachine};
 use crate::group::{Event, Handle};
 
@@ -51,10 +52,14 @@ impl Update {
         .collect()
     }
 
-    fn of(floor: u64, Event { revision, cleared, changes }: Event) -> Update {
+    fn of(floor: u64, (Event { revision, cleared, changes }, marks): (Event, Option<Marks>)) -> Update {
         let of_program = |key: Vec<u8>| key.strip_prefix(&[DATA]).map(<[u8]>::to_vec);
         Update {
-            cursor: Cursor { floor, revision },
+            cursor: Cursor {
+                floor,
+                revision: if marks.is_some() { 0 } else { revision },
+                marks: marks.unwrap_or_default(),
+            },
             cleared: cleared
                 .into_iter()
                 .filter_map(|(start, end)| Some((of_program(start)?, end.and_then(of_program))))
@@ -79,9 +84,9 @@ impl Updates {
     pub(super) fn new(
         group: Result<Handle<MapMachine>, MapError>,
         prefix: &[u8],
-        &Cursor { floor, revision }: &Cursor,
+        &Cursor { floor, revision, ref marks }: &Cursor,
     ) -> Updates {
-        let begun = group.map(|group| (group.watch(own(prefix), revision), group));
+        let begun = group.map(|group| (follow(&group, prefix, revision, marks), group));
         let checked = async move {
             let (events, group) = begun?;
             loop {

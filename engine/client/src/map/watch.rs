@@ -2,29 +2,61 @@
 
 use std::collections::HashSet;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt};
+use machine::{Marks, Prefix};
 
-use super::keys::own;
+use super::keys::{own, span_of};
 use super::machine::{Found, Question};
+use super::ranges::following::{Followed, follow};
 use super::{Answer, Change, Map, MapError, MapMachine, bytes, wrong_answer};
-use crate::group::{Event, Events, Handle};
+use crate::error::QueryError;
+use crate::group::{Eager, Event, Handle};
 use crate::link::feed::Note;
+use crate::link::lock;
 
-/// The changes of a map under a prefix, as they come. As a `Stream` it is like [`Events`].
+/// The changes of a map under a prefix, as they come. As a `Stream` it is like [`Events`](crate::Events).
 #[derive(Debug)]
 pub struct Watch {
     group: Result<Handle<MapMachine>, MapError>,
     prefix: Vec<u8>,
-    /// The revision up to which all changes were given out.
-    seen: Arc<AtomicU64>,
+    seen: Arc<Seen>,
     /// The stream. [`Watch::changes`] drops it.
-    events: Option<Events>,
+    events: Option<Eager<Followed>>,
     /// The stream has given the error in `group`.
     has_ended: bool,
+}
+
+/// How far a watch has given out the changes.
+#[derive(Debug)]
+struct Seen {
+    /// All up to this revision.
+    revision: AtomicU64,
+    /// Once a growing map has split: those of each key up to its own.
+    marks: Mutex<Marks>,
+    /// The stream of [`Watch::changes`] in such a map. A new one for each call would let the quickest range win every time.
+    of_ranges: Mutex<Option<Eager<Followed>>>,
+}
+
+impl Seen {
+    fn follow(&self, group: &Handle<MapMachine>, prefix: &[u8]) -> Eager<Followed> {
+        let marks = lock(&self.marks).clone();
+        follow(group, prefix, self.revision.load(Ordering::Relaxed), &marks)
+    }
+
+    /// Takes the next item of such a stream.
+    fn note(&self, prefix: &[u8], next: Option<Followed>) -> Result<Event, MapError> {
+        let (event, marks) = next.expect("it is not polled after its error")?;
+        let (mut event, keys) = (of_program(event)?, || span_of(&Prefix::new(own(prefix))));
+        // Programs go on from an event's revision, so it must not pass the changes that other ranges have still to give.
+        event.revision = marks.as_ref().map_or(event.revision, |marks| marks.lowest_in(&keys()));
+        self.revision.store(event.revision, Ordering::Relaxed);
+        marks.into_iter().for_each(|marks| *lock(&self.marks) = marks);
+        Ok(event)
+    }
 }
 
 impl Map {
@@ -35,8 +67,10 @@ impl Map {
         let is_parted =
             self.ranges.iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
         let group = if is_parted { Err(MapError::SeveralRanges) } else { self.place(&prefix).cloned() };
-        let events = group.as_ref().ok().map(|group| group.watch(own(&prefix), after));
-        Watch { group, prefix, seen: Arc::new(AtomicU64::new(after)), events, has_ended: false }
+        let seen =
+            Arc::new(Seen { revision: after.into(), marks: Mutex::default(), of_ranges: Mutex::default() });
+        let events = group.as_ref().ok().map(|group| seen.follow(group, &prefix));
+        Watch { group, prefix, seen, events, has_ended: false }
     }
 }
 
@@ -56,24 +90,37 @@ impl Watch {
     pub fn changes(&mut self) -> Answer<Vec<Change>> {
         self.events = None;
         let (group, prefix, seen) = (self.group.clone(), self.prefix.clone(), Arc::clone(&self.seen));
-        Answer::new(async move { next_changes(&group?, &prefix, &seen).await })
+        Answer::new(async move {
+            let group = group?;
+            match next_changes(&group, &prefix, &seen.revision).await {
+                Err(MapError::Read(QueryError::SeveralRanges)) => {
+                    let next = std::future::poll_fn(|context| {
+                        let mut events = lock(&seen.of_ranges);
+                        let next = ready!(
+                            events
+                                .get_or_insert_with(|| seen.follow(&group, &prefix))
+                                .poll_next_unpin(context)
+                        );
+                        Poll::Ready(seen.note(&prefix, next).inspect_err(|_| *events = None))
+                    });
+                    Ok(next.await?.changes)
+                }
+                changes => changes,
+            }
+        })
     }
 
     /// The revision up to which all changes were given out: where another watch can go on.
     pub fn seen(&self) -> u64 {
-        self.seen.load(Ordering::Relaxed)
+        self.seen.revision.load(Ordering::Relaxed)
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Event, MapError>> {
         let group = self.group.as_ref().map_err(MapError::clone)?;
-        let begin = || group.watch(own(&self.prefix), self.seen.load(Ordering::Relaxed));
+        let begin =
+            || lock(&self.seen.of_ranges).take().unwrap_or_else(|| self.seen.follow(group, &self.prefix));
         let next = ready!(self.events.get_or_insert_with(begin).poll_next_unpin(context));
-        let next =
-            next.expect("it is not polled after its error").map_err(MapError::from).and_then(of_program);
-        match &next {
-            Ok(event) => self.seen.store(event.revision, Ordering::Relaxed),
-            Err(error) => self.group = Err(error.clone()),
-        }
+        let next = self.seen.note(&self.prefix, next).inspect_err(|error| self.group = Err(error.clone()));
         Poll::Ready(next)
     }
 }

@@ -22,7 +22,7 @@ use crate::error::WrongMachine;
 use crate::group::{Group, Handle};
 use crate::link::feed::{Feed, Subscription};
 use crate::link::{Link, Sending, lock};
-use crate::map::{Map, MapMachine};
+use crate::map::{Map, MapMachine, Router};
 use driver::{Driver, Inbox, WAKER};
 use session::Session;
 use wire::Greeting;
@@ -34,7 +34,7 @@ use wire::Greeting;
 /// watches miss nothing. Commands that are under way together may change their order then.
 #[derive(Clone)]
 pub struct Client {
-    link: Arc<Remote>,
+    link: Arc<dyn Link>,
     /// Its clones share what they know of hot keys.
     map: Map,
     greeting: Arc<Greeting>,
@@ -183,12 +183,9 @@ impl Connector {
             .name("ringraft-client".to_owned())
             .spawn(|| driver.run())
             .map_err(|error| lacks(&error))?;
-        let map = Map::new(Group::new(GroupId(1), link.clone()));
-        Ok(Client {
-            link,
-            map,
-            greeting: greeting.await.ok_or_else(|| lacks(&"its thread has ended"))??.into(),
-        })
+        let greeting: Arc<Greeting> = greeting.await.ok_or_else(|| lacks(&"its thread has ended"))??.into();
+        let link = if greeting.machine == MapMachine::NAME { Router::over(link) } else { link };
+        Ok(Client { map: Map::new(Group::new(GroupId(1), link.clone())), link, greeting })
     }
 }
 
@@ -208,6 +205,14 @@ impl Link for Remote {
         let id = lock(&inbox.session).watch(group, prefix, feed.clone());
         inbox.wake();
         Subscription::new(feed, move || lock(&inbox.session).unwatch(id))
+    }
+
+    fn epoch(&self) -> u32 {
+        lock(&self.0.session).epoch
+    }
+
+    fn has_growing_map(&self) -> Option<bool> {
+        None
     }
 }
 

@@ -10,7 +10,7 @@ use machine::call::completion::Completer;
 use machine::call::{CallAnswer, Outcome, request};
 use raft::GroupId;
 
-use super::wire::{CALLS_MAX, Packet, PacketKind};
+use super::wire::{CALLS_MAX, Packet, PacketKind, target_of};
 use crate::error::{QueryError, WatchError};
 use crate::link::Sending;
 use crate::link::feed::{Feed, Note};
@@ -27,6 +27,8 @@ type Rank = (bool, u64);
 pub(super) struct Session {
     id: [u8; 16],
     timeout: Duration,
+    /// See [`Link::epoch`](crate::link::Link::epoch).
+    pub(super) epoch: u32,
     /// Numbers the calls, the watches, and the uses of slots.
     count: u64,
     calls: BTreeMap<u64, OpenCall>,
@@ -94,6 +96,9 @@ impl Session {
         if is_full && !request.is_urgent || bytes > raft::COMMAND_BYTES_MAX {
             return caller.complete((Outcome::Busy, Vec::new()));
         }
+        if request.epoch.is_some_and(|epoch| epoch != self.epoch) {
+            return caller.complete((Outcome::Outdated, Vec::new()));
+        }
         (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
         let call = OpenCall {
             request,
@@ -145,7 +150,8 @@ impl Session {
                 );
             }
             let kind = if request.is_write { PacketKind::Write } else { PacketKind::Read };
-            Packet { kind, id, number: request.group.0.into(), body: &request.bytes }.encode_request(out);
+            Packet { kind, id, number: target_of(request.group, request.way), body: &request.bytes }
+                .encode_request(out);
             (*is_under_way, self.under_way) = (true, self.under_way + 1);
         }
     }
@@ -219,8 +225,13 @@ impl Session {
         self.tick(now);
     }
 
-    /// Another cluster answers, as after a restore. Its revisions are not those that the watches have seen.
+    /// Another cluster answers, as after a restore. Its revisions are not those that the watches have seen, nor its ranges those of the routes.
     pub(super) fn handle_other_cluster(&mut self) {
+        self.epoch += 1;
+        let routed = Vec::from_iter(
+            self.calls.iter().filter(|(_, call)| call.request.epoch.is_some()).map(|(id, _)| *id),
+        );
+        routed.into_iter().for_each(|id| self.finish(id, Outcome::Outdated, &[]));
         self.watches.drain().for_each(|(_, watch)| watch.feed.push(Note::End(WatchError::OtherCluster)));
         self.out.clear();
     }
@@ -246,7 +257,16 @@ mod tests {
             (request::command::<MapMachine>(Format::Named, &Default::default()).unwrap(), completion());
         session.call(
             NOW,
-            Sending { group: GroupId(1), is_write: true, is_typed, is_urgent, bytes, fallback: None },
+            Sending {
+                epoch: None,
+                group: GroupId(1),
+                way: crate::link::Way::Group,
+                is_write: true,
+                is_typed,
+                is_urgent,
+                bytes,
+                fallback: None,
+            },
             caller,
         );
         answer

@@ -6,7 +6,10 @@
 use std::io::Write;
 
 use machine::call::take;
+use raft::GroupId;
 use serde::{Deserialize, Serialize};
+
+use crate::link::Way;
 
 /// The command that carries a packet.
 pub const COMMAND: &str = "MACHINE";
@@ -26,9 +29,9 @@ pub const HEAD_BYTES: usize = 17;
 pub enum PacketKind {
     /// The first packet of both sides. That of the node has a [`Greeting`] in the named format.
     Greet,
-    /// A command for group `number`.
+    /// A command for the [target](target_of) `number`.
     Write,
-    /// A query for group `number`.
+    /// A query for such a target.
     Read,
     /// Begins a watch in group `number`. The body is the prefix.
     Watch,
@@ -42,6 +45,29 @@ pub enum PacketKind {
     Changes,
     /// A watch has its packets up to revision `number`, and must ask for what follows. It is the first packet of each watch.
     Gap,
+}
+
+/// The number of a call's packet: its group in 4 bytes, a version in 2, and then 1 for a [range](Way::Range) or 2 for a
+/// [coordinator](Way::Across). A node of release 0.3.0 takes the last two for no group.
+pub fn target_of(group: GroupId, way: Way) -> u64 {
+    u64::from(group.0)
+        | match way {
+            Way::Group => 0,
+            Way::Range(version) => 1 << 48 | u64::from(version) << 32,
+            Way::Across => 2 << 48,
+        }
+}
+
+/// The group and the way in such a number.
+pub fn split_target(number: u64) -> Option<(GroupId, Way)> {
+    let [group @ .., low, high, way, 0] = number.to_le_bytes() else { return None };
+    let way = match (way, u16::from_le_bytes([low, high])) {
+        (0, 0) => Way::Group,
+        (1, version) => Way::Range(version),
+        (2, 0) => Way::Across,
+        _ => return None,
+    };
+    Some((GroupId(u32::from_le_bytes(group)), way))
 }
 
 /// One message.

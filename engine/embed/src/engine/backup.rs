@@ -10,7 +10,8 @@ use super::{Engine, in_thread};
 
 impl Engine {
     /// Writes a backup into a directory that is empty or missing, while the cluster serves. It has every command that was
-    /// acknowledged before the call, and is durable and verified when this ends. Several groups are not of the same moment.
+    /// acknowledged before the call, and is durable and verified when this ends. Several groups are not of the same moment,
+    /// unless they are the ranges of a [growing map](Engine::grow_map).
     ///
     /// It is the backup that `ringraft backup` makes, and [`Builder::restore_from`](crate::Builder::restore_from) restores it.
     ///

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use raft::{GroupId, Index, NodeId};
 
 use crate::link::NodeLink;
-use client::link::lock;
+use client::link::{Link, lock};
 use client::map::MapMachine;
 use client::{Group, Handle, Map, WrongMachine};
 use machine::Machine;
@@ -39,6 +39,8 @@ pub struct Engine {
     valves: Valves,
     running: Running,
     link: Arc<NodeLink>,
+    /// The same as the program's handles use it.
+    handles: Arc<dyn Link>,
     /// Its clones share what they know of hot keys.
     map: Map,
     ending: Arc<Mutex<Ending>>,
@@ -94,12 +96,14 @@ impl Engine {
         let is_solitary = config.is_solitary;
         let running = Running::start(config, make_apps)?;
         let link = Arc::new(NodeLink::new(Arc::clone(&running.directory), running.deadline));
-        let map = Map::new(Group::new(GroupId(1), link.clone()));
+        let handles = Arc::clone(&link).for_handles();
+        let first = Group::new(GroupId(1), handles.clone());
         Ok(Engine {
-            valves: Valves(Group::new(GroupId(1), link.clone())),
+            map: Map::new(first.clone()),
+            valves: Valves(first),
             running,
             link,
-            map,
+            handles,
             ending,
             is_solitary,
         })
@@ -147,7 +151,7 @@ impl Engine {
     /// The engine was started with another machine.
     pub fn handle<M: Machine>(&self) -> Result<Handle<M>, WrongMachine> {
         WrongMachine::check::<M>(self.running.directory.machine.name())?;
-        Ok(Handle::new(Group::new(GroupId(1), self.link.clone())))
+        Ok(Handle::new(Group::new(GroupId(1), self.handles.clone())))
     }
 
     /// The map in the first group.
@@ -162,8 +166,10 @@ impl Engine {
     /// [`Engine::group_of_slot`] gives the handles.
     pub fn group(&self, id: impl Into<GroupId>) -> Option<Group> {
         let id = id.into();
-        (id.0 > 0 && self.running.directory.groups.get(id).is_some())
-            .then(|| Group::new(id, self.link.clone()))
+        // The first group stands for all ranges of a growing map.
+        let is_range = id.0 > 1 && self.running.directory.table().bounds.is_some();
+        (id.0 > 0 && !is_range && self.running.directory.groups.get(id).is_some())
+            .then(|| Group::new(id, self.handles.clone()))
     }
 
     /// This node's number.

@@ -2,12 +2,17 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use client::wire::{COMMAND, Greeting, HEAD_BYTES, Packet, PacketKind};
+use client::link::Way;
+use client::map::Coordination;
+use client::wire::{COMMAND, Greeting, HEAD_BYTES, Packet, PacketKind, split_target};
 use machine::call::request::is_named_command;
 use machine::format::Format;
+use net::ranges::RangeVersion;
 use net::resp::{Limits, Parse, parse_integer, reply};
+use net::steps::STEP;
 use node::base::address::Address;
 use node::base::level::VERSIONS;
 use node::directory::{Contact, Directory};
@@ -34,10 +39,18 @@ pub(super) struct Asking {
     pub(super) now: Time,
     pub(super) requests: Vec<(RequestHead, Vec<u8>)>,
     pub(super) store_requests: VecDeque<StoreRequest>,
+    /// The transactions over the ranges of a growing map.
+    pub(super) ranges: Coordination,
 }
 
 impl Asking {
-    pub(super) fn new(directory: Arc<Directory>, shard: u16, deadline: Duration, woken: Woken) -> Asking {
+    pub(super) fn new(
+        directory: Arc<Directory>,
+        shard: u16,
+        deadline: Duration,
+        woken: Woken,
+        ranges: Coordination,
+    ) -> Asking {
         Asking {
             directory,
             shard,
@@ -46,6 +59,7 @@ impl Asking {
             now: Time(0),
             requests: Vec::new(),
             store_requests: VecDeque::new(),
+            ranges,
         }
     }
 
@@ -89,6 +103,7 @@ impl Asking {
     fn handle_command(&mut self, client: &mut PortClient, args: &[&[u8]]) {
         let is = |at: usize, name: &str| args[at].eq_ignore_ascii_case(name.as_bytes());
         let (directory, access) = (&self.directory, &self.directory.access);
+        let grows = directory.has_growing_map.load(Ordering::Relaxed);
         self.metrics().commands_total.add(1);
         let operation = match args[1..] {
             [ref user @ .., password] if is(0, "auth") && access.needs_login() => {
@@ -120,6 +135,17 @@ impl Asking {
                     .map(|group| Operation::Ask(group, kind, bytes, in_words))
                     .ok_or_else(|| "ERR there is no such group".to_owned())
             }
+            [_] if is(0, "ringraft") && is(1, "moment") && directory.table().has_grown() => {
+                client.operation = Some(pass_on);
+                let to = ReplyTo::whole(client.socket, 0);
+                return self.ranges.take_moment(Some((self.shard, client.socket)), to);
+            }
+            [_, ref rest @ ..] if is(0, "ringraft") && is(1, "group") && grows => {
+                Operation::change_ranges(rest, directory)
+            }
+            [_, verb] if is(0, "ringraft") && is(1, "balance") && grows => {
+                Operation::balance(verb, directory.level())
+            }
             [name, ref rest @ ..] if is(0, "ringraft") => {
                 Operation::parse(name, rest, &directory.table().ranges, directory.level())
             }
@@ -135,7 +161,14 @@ impl Asking {
     }
 
     fn group(&self, number: impl TryInto<u32>) -> Option<GroupId> {
-        number.try_into().ok().map(GroupId).filter(|group| self.directory.placement.contains(*group))
+        number.try_into().ok().map(GroupId).filter(|group| self.may_have(*group))
+    }
+
+    /// Whether a group can be asked. A client may know of a range of a growing map before this node does.
+    fn may_have(&self, group: GroupId) -> bool {
+        let is_range = (1..=u16::MAX.into()).contains(&group.0)
+            && self.directory.has_growing_map.load(Ordering::Relaxed);
+        self.directory.placement.contains(group) || is_range
     }
 
     fn ask(&mut self, group: GroupId, kind: Kind, reply_to: ReplyTo, bytes: Vec<u8>) {
@@ -171,37 +204,18 @@ impl Asking {
     }
 
     fn handle_packet(&mut self, client: &mut PortClient, packet: Packet<'_>) {
-        let Packet { kind, id, number, body } = packet;
-        let is_readable = (kind == PacketKind::Read || is_named_command(body))
-            && !self.directory.lacks_level_for(body)
-            || !self.directory.machine.has_versions;
+        let Packet { kind, id, number, .. } = packet;
         match (kind, self.group(number)) {
             (PacketKind::Greet, _) => self.greet(client),
             _ if !client.is_greeted => client.dismiss("ERR a client begins with a greeting"),
-            (PacketKind::Write | PacketKind::Read, Some(group)) if is_readable => {
-                let (kind, bytes) = if kind == PacketKind::Write {
-                    (Kind::Write, HEAD_BYTES + body.len())
-                } else {
-                    (Kind::Read, 0)
-                };
-                client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
-                let purpose = match kind {
-                    Kind::Write => Purpose::Command(u32::try_from(bytes).expect("the parser has bounded it")),
-                    _ => Purpose::Query,
-                };
-                self.ask(
-                    group,
-                    kind,
-                    ReplyTo::Client(Ticket::new(client.socket, id, purpose)),
-                    body.to_vec(),
-                );
-            }
             (PacketKind::Write | PacketKind::Read, _) => {
-                Packet::bare(PacketKind::Answer, id, Outcome::NotKnown as u64).encode(&mut client.out)
+                if let Err(outcome) = self.handle_call(client, packet) {
+                    Packet::bare(PacketKind::Answer, id, outcome as u64).encode(&mut client.out)
+                }
             }
             (PacketKind::Watch, group) => {
                 let hub = group.and_then(|group| hub(&self.directory, group));
-                if !hub.is_some_and(|hub| client.watches.add(client.socket, packet, hub, &self.woken)) {
+                if !hub.is_some_and(|hub| client.watches.add(client.socket, packet, &hub, &self.woken)) {
                     Packet::bare(PacketKind::Unwatch, id, 0).encode(&mut client.out);
                 }
             }
@@ -214,6 +228,41 @@ impl Asking {
                 client.dismiss("ERR only nodes send this packet")
             }
         }
+    }
+
+    /// Takes a command or a query, or refuses it at once.
+    fn handle_call(
+        &mut self,
+        client: &mut PortClient,
+        Packet { kind, id, number, body }: Packet<'_>,
+    ) -> Result<(), Outcome> {
+        let (kind, bytes) =
+            if kind == PacketKind::Write { (Kind::Write, HEAD_BYTES + body.len()) } else { (Kind::Read, 0) };
+        // Only a coordinator makes the steps of transactions.
+        let is_readable = (kind == Kind::Read && body.first() != Some(&STEP) || is_named_command(body))
+            && !self.directory.lacks_level_for(body)
+            || !self.directory.machine.has_versions;
+        let (group, way) = split_target(number).filter(|_| is_readable).ok_or(Outcome::NotKnown)?;
+        let purpose = match kind {
+            Kind::Write => Purpose::Command(u32::try_from(bytes).expect("the parser has bounded it")),
+            _ => Purpose::Query,
+        };
+        let reply_to = ReplyTo::Client(Ticket::new(client.socket, id, purpose));
+        let head = RequestHead::new(group, kind, reply_to, self.now + self.deadline);
+        match way {
+            Way::Across if self.ranges.ask(body, reply_to) => {}
+            // A group whose keys have changed refuses it, so no client gets an answer about keys that have left.
+            Way::Group if self.directory.placement.contains(group) => {
+                self.requests.push((RequestHead { version: RangeVersion::FIRST, ..head }, body.to_vec()))
+            }
+            Way::Range(version) if self.may_have(group) => {
+                self.requests.push((RequestHead { version: RangeVersion(version), ..head }, body.to_vec()))
+            }
+            Way::Range(_) => return Err(Outcome::Refused),
+            Way::Across | Way::Group => return Err(Outcome::NotKnown),
+        }
+        client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
+        Ok(())
     }
 
     fn greet(&self, client: &mut PortClient) {

@@ -11,34 +11,36 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use client::link::hub::Hub;
+use client::map::Coordination;
 use machine::call::changes::News;
 use node::app::{Events, Fed, ReadSnapshots};
 use node::base::io::{Action, Input};
 use node::directory::Directory;
-use node::request::{Offer, Outcome, Ticket};
+use node::members::Table;
+use node::ordered::Chores;
+use node::request::files::MOMENT_QUESTION;
+use node::request::{Offer, Outcome, ReplyTo, Ticket};
 use node::shard::front::{Front, Fronts, Host, StopAction, StoreRequest};
+use node::transactions::StepId;
 use raft::{GroupId, Time};
 use runtime::SocketId;
 
-use crate::link::{Hubs, applies, hub};
+use crate::link::{Hubs, applies, hub, hubs};
 use commands::Asking;
 use connection::PortClient;
 use watches::Woken;
 
 /// Makes the fronts of a node.
 pub(crate) fn fronts(directory: &Directory) -> Fronts {
-    let hubs: Hubs = (0..=directory.placement.groups).map(|_| Hub::default()).collect();
-    let _the_first = directory.for_apps.set(Arc::new(hubs));
+    let _the_first = directory.for_apps.set(Arc::new(Hubs::new(directory.placement.groups)));
     // Without this a follower's watchers would hear of a change only with the next write or heartbeat.
     directory.has_remote_listeners.store(directory.machine.has_versions, Ordering::Relaxed);
     Arc::new(|settings| {
         let (directory, shard) = (Arc::clone(&settings.directory), settings.shard);
         let woken = Woken::new(Arc::clone(&directory.shard(shard).calls));
-        let groups = directory.table().hosted_by(directory.placement, shard);
-        let snapshots = groups
-            .filter_map(|group| Some((group, Arc::clone(directory.machine.snapshots(group)?))))
-            .collect();
-        let asking = Asking::new(directory, shard, settings.options.deadline, woken);
+        let snapshots = snapshots_of(&directory, &directory.table(), shard);
+        let asking =
+            Asking::new(directory, shard, settings.options.deadline, woken, Coordination::new(settings));
         Box::new(Port {
             asking,
             snapshots,
@@ -47,6 +49,16 @@ pub(crate) fn fronts(directory: &Directory) -> Fronts {
             is_draining: false,
         })
     })
+}
+
+fn snapshots_of(directory: &Directory, table: &Table, shard: u16) -> Vec<(GroupId, Arc<ReadSnapshots>)> {
+    let groups = table.hosted_by(directory.placement, shard);
+    groups.filter_map(|group| Some((group, directory.machine.snapshots(group)?))).collect()
+}
+
+/// Has the watchers of a hub ask the leader.
+fn publish_gap(hub: &Hub) {
+    hub.publish(&News { has_gap: true, entries: Vec::new() });
 }
 
 struct Port {
@@ -75,7 +87,7 @@ impl Port {
         });
     }
 
-    fn hubs(&self) -> impl Iterator<Item = (GroupId, &Hub)> {
+    fn hubs(&self) -> impl Iterator<Item = (GroupId, Hub)> {
         let Asking { directory, shard, .. } = &self.asking;
         directory
             .table()
@@ -87,6 +99,7 @@ impl Port {
 impl Front for Port {
     fn begin_turn(&mut self, now: Time) {
         self.asking.now = now;
+        self.asking.ranges.begin_turn(now);
     }
 
     fn has_socket(&self, socket: SocketId) -> bool {
@@ -128,13 +141,22 @@ impl Front for Port {
         !self.asking.requests.is_empty()
     }
 
+    fn handle_question(&mut self, _host: &mut Host<'_>, question: &[u8], reply_to: ReplyTo) -> bool {
+        if question == MOMENT_QUESTION && self.asking.directory.table().has_grown() {
+            self.asking.ranges.take_moment(None, reply_to);
+            return true;
+        }
+        self.asking.ranges.ask(question, reply_to)
+    }
+
     fn offer_requests(&mut self, dispatch: &mut dyn FnMut(&[Offer<'_>])) {
         dispatch(&node::request::offers(&self.asking.requests));
         self.asking.requests.clear();
     }
 
     fn take_store_request(&mut self) -> Option<StoreRequest> {
-        self.asking.store_requests.pop_front()
+        let of_moment = || self.asking.ranges.take_store_request().map(StoreRequest::Files);
+        self.asking.store_requests.pop_front().or_else(of_moment)
     }
 
     fn send_messages(&mut self, host: &mut Host<'_>) {
@@ -150,34 +172,52 @@ impl Front for Port {
         self.asking.metrics().clients.set(self.clients.len() as u64);
         // A guest, a replica that has stopped, and a program's own wrapper of a machine tell no changes. Their watchers ask the leader.
         let silent = self.hubs().filter(|(group, _)| !applies(&self.asking.directory, *group));
-        silent.for_each(|(_, hub)| hub.publish(&News { has_gap: true, entries: Vec::new() }));
+        silent.for_each(|(_, hub)| publish_gap(&hub));
     }
 
-    fn handle_events(&mut self, _host: &mut Host<'_>, group: GroupId, events: Events) {
-        if let Some((hub, news)) = hub(&self.asking.directory, group).zip(events.downcast_ref()) {
+    fn review(&mut self, host: &mut Host<'_>) {
+        self.asking.ranges.review(host);
+    }
+
+    fn handle_events(&mut self, host: &mut Host<'_>, group: GroupId, events: Events) {
+        let Some(hub) = hub(&self.asking.directory, group) else { return };
+        if let Some(news) = events.downcast_ref() {
             hub.publish(news);
+        } else if let Ok((news, chores)) = events.downcast::<(News, Chores)>().map(|both| *both) {
+            hub.publish(&news);
+            self.asking.ranges.handle_chores(host, group, chores);
         }
     }
 
     /// Machines relay no events. So the watchers ask the leader for those of the time in which this node has become a holder.
     fn handle_fed(&mut self, _host: &mut Host<'_>, group: GroupId, _fed: Fed) {
-        hub(&self.asking.directory, group)
-            .into_iter()
-            .for_each(|hub| hub.publish(&News { has_gap: true, entries: Vec::new() }));
+        hub(&self.asking.directory, group).iter().for_each(publish_gap);
     }
 
-    fn handle_answer(
-        &mut self,
-        Ticket { socket, reply, purpose, .. }: Ticket,
-        outcome: Outcome,
-        bytes: Cow<'_, [u8]>,
-    ) {
+    /// The watchers find out that their keys have gone, also if this node has missed the cutover.
+    fn handle_retired(&mut self, _host: &mut Host<'_>, group: GroupId) {
+        let directory = &self.asking.directory;
+        hubs(directory).and_then(|hubs| hubs.remove(group)).iter().for_each(publish_gap);
+        directory.machine.forget_snapshots(group);
+    }
+
+    fn adopt_setup(&mut self, host: &mut Host<'_>) {
+        self.snapshots = snapshots_of(&self.asking.directory, host.table(), self.asking.shard);
+        self.asking.ranges.follow_table(host);
+    }
+
+    fn handle_answer(&mut self, ticket: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {
+        if let Some(step) = StepId::of(ticket) {
+            return self.asking.ranges.hear(step, outcome, bytes);
+        }
+        let Ticket { socket, reply, purpose, .. } = ticket;
         self.touch(socket)
             .into_iter()
             .for_each(|client| client.handle_answer(reply, purpose, outcome, &bytes));
     }
 
     fn flush(&mut self, host: &mut Host<'_>) {
+        self.asking.ranges.advance(host, &mut self.asking.requests);
         for (socket, watch) in self.asking.woken.take() {
             self.touch(socket).into_iter().for_each(|client| client.watches.wake(watch));
         }
@@ -193,7 +233,7 @@ impl Front for Port {
     }
 
     fn has_more(&self) -> bool {
-        !self.touched.is_empty()
+        !self.touched.is_empty() || !self.asking.requests.is_empty() || self.asking.ranges.has_more()
     }
 
     fn stop(&mut self, action: StopAction, actions: &mut Vec<Action>) -> bool {
@@ -205,7 +245,7 @@ impl Front for Port {
     }
 
     fn owes_answers(&self) -> bool {
-        self.clients.values().any(PortClient::is_owed)
+        self.clients.values().any(PortClient::is_owed) || self.asking.ranges.owes_answers()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{put_sized, take, take_sized};
 pub use crate::state::{HistoryPage, Past};
-use crate::state::{Writes, reserved};
+use crate::state::{Marks, Span, Writes, reserved};
 
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +77,31 @@ pub(crate) fn encode_under<'b>(prefix: &[u8], changes: impl Iterator<Item = Writ
     bytes
 }
 
+/// The changes to the keys of a span.
+#[doc(hidden)]
+pub fn within(changes: &[u8], span: &Span) -> Vec<u8> {
+    let mut out = Vec::new();
+    for change in Written::decode_all(changes) {
+        match change {
+            Written::Key(key, _) if span.contains(key) => change.encode(&mut out),
+            Written::Key(..) => {}
+            Written::Cleared(start, end) => {
+                let cleared = span.and(&Span { start: start.to_vec(), end: end.map(<[u8]>::to_vec) });
+                if !cleared.is_empty() {
+                    Written::Cleared(&cleared.start, cleared.end.as_deref()).encode(&mut out);
+                }
+            }
+        }
+    }
+    out
+}
+
+/// The changes of a revision that a reader has not `seen`.
+#[doc(hidden)]
+pub fn unseen(changes: &[u8], revision: u64, seen: &Marks) -> Vec<u8> {
+    seen.below(revision).iter().flat_map(|span| within(changes, span)).collect()
+}
+
 /// What a replica has applied since it last told its watchers.
 #[derive(Debug, Default)]
 pub struct News {
@@ -84,6 +109,32 @@ pub struct News {
     pub has_gap: bool,
     /// The revision and the encoded changes of each entry that has some.
     pub entries: Vec<(u64, Vec<u8>)>,
+}
+
+/// Stands for the changes of an entry that has changed the range of its group. Its watchers must ask the group anew.
+#[doc(hidden)]
+pub const RANGE_CHANGED: &[u8] = &[u8::MAX];
+
+/// A page of the history of some keys of a range.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct RangePage {
+    /// The machine's keys that it is about.
+    pub keys: Span,
+    pub page: HistoryPage,
+}
+
+impl RangePage {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        Written::Cleared(&self.keys.start, self.keys.end.as_deref()).encode(out);
+        self.page.encode(out);
+    }
+
+    pub fn decode(mut bytes: &[u8]) -> Option<RangePage> {
+        let ([kind], start, end) = (take(&mut bytes)?, take_sized(&mut bytes)?, take_sized(&mut bytes)?);
+        let keys = Span { start: start.to_vec(), end: (kind % 2 == 1).then(|| end.to_vec()) };
+        Some(RangePage { keys, page: HistoryPage::decode(bytes)? })
+    }
 }
 
 impl HistoryPage {

@@ -4,6 +4,7 @@ use super::reading::SnapshotQuery;
 use super::take;
 use crate::definition::Machine;
 use crate::format::{Format, FormatError, first_bytes};
+use crate::state::{Footprint, Marks, Span, number_of};
 
 const POSTCARD_COMMAND: u8 = 1;
 const POSTCARD_QUERY: u8 = 2;
@@ -13,6 +14,8 @@ const TICK: u8 = 5;
 const HISTORY: u8 = 6;
 const DATED_COMMAND: u8 = 7;
 const SNAPSHOT: u8 = 8;
+const RANGE_HISTORY: u8 = 9;
+const RECALL: u8 = 10;
 
 /// The place of the length of a command's id.
 const ID_LEN_AT: usize = 17;
@@ -68,6 +71,61 @@ pub fn history<M: Machine>(prefix: &[u8], after: u64) -> Vec<u8> {
     [&[HISTORY][..], &tag_of::<M>(), &after.to_le_bytes(), prefix].concat()
 }
 
+/// Encodes the query for the changes to some keys of a range, after the revisions that its reader has `seen`.
+#[doc(hidden)]
+pub fn range_history<M: Machine>(keys: &Span, seen: &Marks) -> Vec<u8> {
+    let mut bytes = [&[RANGE_HISTORY][..], &tag_of::<M>()].concat();
+    Format::Named.encode(&(keys, seen.clipped(keys)), &mut bytes).expect("numbers and bytes can be written");
+    bytes
+}
+
+/// Encodes the query for the kept reply to a command with an id. Its value is `None` if the command would be applied at `unix_ms`.
+/// The time comes along because ids are kept by the day, and a new range has no time yet.
+#[doc(hidden)]
+pub fn recall<M: Machine>((id, sequence): Id<'_>, unix_ms: u64) -> Vec<u8> {
+    [&[RECALL][..], &tag_of::<M>(), &unix_ms.to_le_bytes(), &sequence.to_le_bytes(), id].concat()
+}
+
+/// The id of a command, and its sequence number.
+#[doc(hidden)]
+pub type Id<'b> = (&'b [u8], u64);
+
+/// What a request of the named format asks for.
+#[doc(hidden)]
+pub enum Request<'b, M: Machine> {
+    Command(M::Command, Option<Id<'b>>),
+    Query(M::Query),
+    /// The changes under this prefix.
+    History(&'b [u8]),
+    Snapshot(SnapshotQuery),
+    /// It is any other request, or cannot be read.
+    Other,
+}
+
+impl<'b, M: Machine> Request<'b, M> {
+    pub fn decode(bytes: &'b [u8]) -> Request<'b, M> {
+        let known = match (is_named_command(bytes), Query::decode::<M>(bytes)) {
+            (true, _) => Logged::decode::<M>(bytes).and_then(|logged| {
+                Some(Request::Command(Format::Named.decode(logged.body).ok()?, logged.id))
+            }),
+            (_, Some(Query::Own(Format::Named, query))) => {
+                Format::Named.decode(query).ok().map(Request::Query)
+            }
+            (_, Some(Query::History { prefix, .. })) => Some(Request::History(prefix)),
+            _ => as_snapshot::<M>(bytes).map(Request::Snapshot),
+        };
+        known.unwrap_or(Request::Other)
+    }
+}
+
+/// What a command needs of the locks of its range, also for its id.
+#[doc(hidden)]
+pub fn footprint<M: Machine>(command: &M::Command, id: Option<Id<'_>>) -> Footprint {
+    let mut footprint = M::footprint(command);
+    footprint.numbers.extend(id.map(|(id, _)| number_of(id)));
+    footprint
+}
+
 /// Begins the entry that a leader writes of its own accord.
 pub(crate) fn tick<M: Machine>() -> Vec<u8> {
     header(TICK, tag_of::<M>())
@@ -100,10 +158,16 @@ pub fn is_named_command(bytes: &[u8]) -> bool {
     matches!(bytes, [COMMAND | DATED_COMMAND, ..])
 }
 
+/// Whether the bytes are a command in postcard.
+#[doc(hidden)]
+pub fn is_postcard_command(bytes: &[u8]) -> bool {
+    matches!(bytes, [POSTCARD_COMMAND, ..])
+}
+
 /// Whether a request needs feature level 4. The node that takes it from its program or client checks that.
 #[doc(hidden)]
 pub fn needs_dating(bytes: &[u8]) -> bool {
-    matches!(bytes, [DATED_COMMAND | SNAPSHOT, ..])
+    matches!(bytes, [DATED_COMMAND | SNAPSHOT | RANGE_HISTORY | RECALL, ..])
 }
 
 /// Has a named command date the keys of its group.
@@ -199,6 +263,8 @@ pub fn first_key<M: Machine>(request: &[u8]) -> Option<&[u8]> {
 pub(crate) enum Query<'b> {
     Own(Format, &'b [u8]),
     History { after: u64, prefix: &'b [u8] },
+    RangeHistory(Span, Marks),
+    Recall { unix_ms: u64, id: Id<'b> },
 }
 
 impl<'b> Query<'b> {
@@ -212,6 +278,13 @@ impl<'b> Query<'b> {
         match kind {
             QUERY => Some(Query::Own(Format::Named, bytes)),
             HISTORY => Some(Query::History { after: u64::from_le_bytes(take(&mut bytes)?), prefix: bytes }),
+            RANGE_HISTORY if M::IS_DATED => {
+                Format::Named.decode(bytes).ok().map(|(keys, seen)| Query::RangeHistory(keys, seen))
+            }
+            RECALL if bytes.len() <= 16 + ID_BYTES_MAX => {
+                let [unix_ms, sequence] = [take(&mut bytes)?, take(&mut bytes)?].map(u64::from_le_bytes);
+                Some(Query::Recall { unix_ms, id: (bytes, sequence) })
+            }
             _ => None,
         }
     }

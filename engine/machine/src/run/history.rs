@@ -13,7 +13,7 @@ use crate::state::reserved::Reserved;
 use crate::state::{Dating, Keys, NotYet, Writes};
 
 /// A stretch ends with this many entries or bytes. A page looks at as much.
-const STRETCH: (u64, u64) = (1024, 1 << 20);
+pub(super) const STRETCH: (u64, u64) = (1024, 1 << 20);
 /// The most entries and bytes of all complete stretches.
 const KEPT: (u64, u64) = (65_536, 64 << 20);
 /// The changes of one entry are stored in pieces of this size.
@@ -75,6 +75,15 @@ impl History {
         History { forgotten, ..History::default() }
     }
 
+    pub(super) fn forgotten(&self) -> u64 {
+        self.forgotten
+    }
+
+    /// Has readers find no changes up to a revision. Their items go with their stretches.
+    pub(super) fn forget_up_to(&mut self, revision: u64) {
+        self.forgotten = self.forgotten.max(revision);
+    }
+
     pub(super) fn add(&mut self, revision: u64, changes: &[u8], writes: &mut Writes) {
         if changes.is_empty() {
             return;
@@ -131,8 +140,8 @@ impl History {
             newer.0 > kept.0 || newer.1 > kept.1
         });
         if let Some(last) = dropped {
-            self.forgotten = all[last].0;
-            writes.clear(Reserved::History.key(0, b""), Some(Reserved::History.key(self.forgotten + 1, b"")));
+            self.forget_up_to(all[last].0);
+            writes.clear(Reserved::History.key(0, b""), Some(Reserved::History.key(all[last].0 + 1, b"")));
         }
         (self.stretches, self.open) = (all[dropped.map_or(0, |last| last + 1)..].into(), (0, 0));
     }

@@ -7,10 +7,13 @@
 //! | `timers.rs` | the timers that a tick fires |
 //! | `history.rs` | the last changes, for watches that catch up |
 //! | `audit.rs` | the running hash of all writes, which replicas compare |
+//! | `growing.rs` | the cutovers and the history of a range of a growing map |
 //!
 //! A *tick* is the entry that a leader writes of its own accord. It carries the leader's time, version and hashes.
 
 mod audit;
+#[doc(hidden)]
+pub mod growing;
 mod history;
 mod ids;
 mod timers;
@@ -28,7 +31,7 @@ use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
 use crate::format::{Format, FormatError};
 use crate::state::reserved::Reserved;
-use crate::state::{Cursors, DatedWrites, Dating, Keys, NotYet, Tx, View, Writes};
+use crate::state::{Cursors, DatedWrites, Dating, Growth, Keys, NotYet, Tx, View, Writes, next_revision};
 use audit::Audit;
 use history::{History, Tail};
 pub use versions::Versions;
@@ -49,7 +52,7 @@ struct Head {
     unix_ms: u64,
     /// The highest version of an entry. `None`: all entries so far are postcard, and nothing below is in use.
     version: Option<u32>,
-    /// The index of the last entry.
+    /// The index of the last entry. A range of a growing map has [the revision](next_revision) of its last command instead.
     revision: u64,
     /// No timer has a smaller key. `None`: no timer is set.
     next_timer: Option<Arc<[u8]>>,
@@ -58,6 +61,8 @@ struct Head {
     history: History,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dating: Option<Dating>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    growth: Option<Arc<Growth>>,
 }
 
 /// What a checkpoint has of a runner. Only a group with dated keys has the third part, the tail.
@@ -75,8 +80,8 @@ pub struct Effect<'b> {
     /// The name of the timer that a tick drops.
     pub dropped_timer: Option<&'b [u8]>,
     head: Head,
-    /// The running hash after the entry, if the machine was called.
-    hash: Option<u32>,
+    /// The index of the entry and the running hash after it, if the machine was called.
+    hash: Option<(u64, u32)>,
     /// The hashes in a tick.
     hashes: &'b [u8],
     /// From this byte on, `changes` are not in `writes`.
@@ -94,8 +99,21 @@ impl Effect<'_> {
         })
     }
 
-    /// Takes over the machine's writes, and adds the engine's. `runner` is still before the entry.
-    fn complete<M: Machine>(&mut self, runner: &Runner<M>, tx: Tx<'_>, logged: &Logged<'_>, has_run: bool) {
+    /// The revision of its changes.
+    #[doc(hidden)]
+    pub fn revision(&self) -> u64 {
+        self.head.revision
+    }
+
+    /// Takes over the machine's writes, and adds the engine's. `runner` is still before the entry, and `ran` has the entry's index if
+    /// the machine was called.
+    fn complete<M: Machine>(
+        &mut self,
+        runner: &Runner<M>,
+        tx: Tx<'_>,
+        logged: &Logged<'_>,
+        ran: Option<u64>,
+    ) {
         let Effect { writes, changes, head, .. } = self;
         *writes = tx.writes;
         *changes = M::WATCHED.map(|prefix| encode_under(prefix, Written::all_of(writes))).unwrap_or_default();
@@ -120,8 +138,8 @@ impl Effect<'_> {
         if head.version.is_none() {
             return;
         }
-        if has_run {
-            self.hash = Some(runner.audit.hash_with(writes, &changes[self.dated_at..]));
+        if let Some(index) = ran {
+            self.hash = Some((index, runner.audit.hash_with(writes, &changes[self.dated_at..])));
             timers::note(writes, &mut head.next_timer);
             match before.zip(head.dating) {
                 Some(states) => {
@@ -129,6 +147,7 @@ impl Effect<'_> {
                 }
                 None => head.history.add(head.revision, changes, writes),
             }
+            head.forget_arrivals(writes);
             ids::remember(head.unix_ms, id, &self.reply, writes);
         }
         ids::forget(runner.head.unix_ms, head.unix_ms, writes);
@@ -269,12 +288,27 @@ impl<M: Machine> Runner<M> {
         bytes: &'b [u8],
         versions: Versions,
     ) -> Result<Effect<'b>, Halt> {
+        self.run_as(keys, (id, None), bytes, versions)
+    }
+
+    /// The same for a command that may have a revision in common with other ranges.
+    #[doc(hidden)]
+    pub fn run_as<'b>(
+        &self,
+        keys: &dyn Keys,
+        (id, common): (EntryId, Option<u64>),
+        bytes: &'b [u8],
+        versions: Versions,
+    ) -> Result<Effect<'b>, Halt> {
         let logged = Logged::decode::<M>(bytes).ok_or_else(foreign::<M>)?;
         let written_as = logged.version.unwrap_or(versions.first);
         let mut head = self.head.after(id.index.0, &logged);
-        let (entry, cursors) = (Entry { id, unix_ms: head.unix_ms }, Cursors::new(keys));
+        head.revision = common.filter(|common| *common > self.head.revision).unwrap_or(head.revision);
+        let entry = Entry { id: EntryId { index: raft::Index(head.revision), ..id }, unix_ms: head.unix_ms };
+        let cursors = Cursors::new(keys);
         let mut tx = Tx::new(&cursors, head.version.unwrap_or(written_as), entry.unix_ms);
         (tx.has_revisions, tx.dated) = (head.version.is_some(), head.dating.map(DatedWrites::from));
+        tx.growth = self.head.growth.as_deref();
         let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;
@@ -299,7 +333,7 @@ impl<M: Machine> Runner<M> {
         let (writes, changes, hash, dated_at) = Default::default();
         let mut effect =
             Effect { writes, changes, reply, dropped_timer, head, hash, hashes, dated_at, tail: Tail::Stays };
-        effect.complete(self, tx, &logged, has_run);
+        effect.complete(self, tx, &logged, has_run.then_some(id.index.0));
         Ok(effect)
     }
 
@@ -314,8 +348,8 @@ impl<M: Machine> Runner<M> {
         self.head = effect.head;
         effect.tail.commit(&mut self.tail, self.head.revision, &effect.changes);
         self.audit.compare(effect.hashes, self.head.unix_ms);
-        if let Some(hash) = effect.hash {
-            self.audit.add(self.head.revision, hash, self.head.unix_ms);
+        if let Some((index, hash)) = effect.hash {
+            self.audit.add(index, hash, self.head.unix_ms);
         }
         effect.changes
     }
@@ -341,7 +375,8 @@ impl<M: Machine> Runner<M> {
                     let view = View::new(&cursors, self.version(versions));
                     let answer = match self.head.dating {
                         Some(dating) => {
-                            self.machine.query_dated(query, &view, &Past { dating, page: &page })?
+                            let past = Past { dating, is_range: self.head.growth.is_some(), page: &page };
+                            self.machine.query_dated(query, &view, &past)?
                         }
                         None => self.machine.query(query, &view)?,
                     };
@@ -354,6 +389,17 @@ impl<M: Machine> Runner<M> {
                 let page = page(prefix, after)?;
                 reply::begin(self.head.revision, out);
                 page.encode(out);
+            }
+            Some(Query::RangeHistory(span, seen)) => {
+                let page = self.history_of(keys, &span, &seen)?;
+                reply::begin(self.head.revision, out);
+                page.encode(out);
+            }
+            Some(Query::Recall { unix_ms, id }) => {
+                let mut kept = Vec::new();
+                let is_used = ids::recall(keys, self.head.unix_ms.max(unix_ms), Some(id), &mut kept)?;
+                let kept = is_used.then(|| serde_bytes::ByteBuf::from(kept));
+                reply::encode(Format::Named, self.head.revision, &kept, out);
             }
             None => NoValue::NotKnown(foreign::<M>()).encode(out),
         }
@@ -387,7 +433,12 @@ impl Head {
     /// The head at the start of an entry.
     fn after(&self, index: u64, logged: &Logged<'_>) -> Head {
         let (unix_ms, version) = (self.unix_ms.max(logged.unix_ms), self.version.max(logged.version));
-        let mut head = Head { unix_ms, version, revision: index, ..self.clone() };
+        let revision = match self.growth {
+            None => index,
+            Some(_) if logged.is_tick => self.revision,
+            Some(_) => next_revision(self.revision, unix_ms),
+        };
+        let mut head = Head { unix_ms, version, revision, ..self.clone() };
         // Postcard entries have left no history, and may have set timers.
         if self.version.is_none() && version.is_some() && self.unix_ms > 0 {
             (head.history, head.next_timer) = (History::behind(index - 1), Some(timers::first_key()));

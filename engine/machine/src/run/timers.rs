@@ -49,7 +49,7 @@ pub(super) fn fire<M: Machine>(
             }
             let cursors = Cursors::new(tx);
             let mut own = Tx::new(&cursors, tx.version(), entry.unix_ms);
-            own.dated = tx.dated.as_ref().map(|dated| dated.dating.into());
+            (own.dated, own.growth) = (tx.dated.as_ref().map(|dated| dated.dating.into()), tx.growth);
             catch_unwind(AssertUnwindSafe(|| machine.on_timer(entry, name, &mut own))).map_err(
                 |panic| Halt::Timer { unix_ms, name: name.to_vec(), message: message_of(panic) },
             )??;

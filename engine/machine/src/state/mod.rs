@@ -1,8 +1,10 @@
 //! The keys of a group as its machine sees them.
 
 mod dated;
+mod growth;
 mod items;
 mod key;
+mod marks;
 mod past;
 mod ranges;
 pub(crate) mod reserved;
@@ -14,8 +16,11 @@ mod tx;
 mod writes;
 
 pub use dated::{DatedWrites, Dating, MISSING, Revisions, UNDATED};
+pub(crate) use growth::Arrival;
+pub use growth::{Attempt, Cutover, Footprint, Growth, Inflow, Standing, next_revision, number_of};
 pub use items::Items;
 pub use key::{Key, KeyPrefix};
+pub use marks::Marks;
 pub use past::{HistoryPage, Past};
 pub use ranges::{Ends, KeyRange, Prefix, Span};
 pub(crate) use source::Cursors;

@@ -18,6 +18,8 @@ pub struct HistoryPage {
 #[doc(hidden)]
 pub struct Past<'p> {
     pub dating: Dating,
+    /// The group is a range of a growing map.
+    pub is_range: bool,
     pub page: &'p ReadPage<'p>,
 }
 

@@ -49,6 +49,32 @@ pub struct Span {
 }
 
 impl Span {
+    /// All keys.
+    pub const ALL: Span = Span { start: Vec::new(), end: None };
+    /// No key.
+    pub const NONE: Span = Span { start: Vec::new(), end: Some(Vec::new()) };
+
+    /// The span of one key.
+    pub fn of_key(key: &[u8]) -> Span {
+        Span { start: key.to_vec(), end: Some([key, &[0]].concat()) }
+    }
+
+    /// The keys that another span has too.
+    #[must_use]
+    pub fn and(&self, other: &Span) -> Span {
+        let end = self.end.iter().chain(&other.end).min();
+        Span { start: (&self.start).max(&other.start).clone(), end: end.cloned() }
+    }
+
+    /// The least span that has its keys and those of another.
+    #[must_use]
+    pub fn hull(self, other: Span) -> Span {
+        Span {
+            start: self.start.min(other.start),
+            end: self.end.zip(other.end).map(|(one, other)| one.max(other)),
+        }
+    }
+
     /// The span of a range, without the empty key, which belongs to the engine.
     pub fn of((from, to): Ends<'_>) -> Span {
         let start = match from {

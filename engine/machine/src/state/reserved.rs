@@ -11,8 +11,12 @@ pub(crate) const END: &[u8] = b"\xff\xff\xff\xffringraft\x01";
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Reserved {
+    /// A piece of an entry's changes that has come with a move, by the move's number, the revision and the piece's number.
+    Arrived = b'a',
     /// A piece of an entry's changes, by revision and number.
     History = b'h',
+    /// A part of a prepared transaction's changes, by their id and its number.
+    Piece = b'p',
     /// The reply to a command with an id, by day and id.
     Reply = b'r',
     /// The time of a timer, by its name.

@@ -1,6 +1,7 @@
 //! The views through which a machine reads and changes its keys.
 
 use super::dated::DatedWrites;
+use super::growth::Growth;
 use super::items::Items;
 use super::key::Key;
 use super::ranges::{Ends, KeyRange, Prefix, Span};
@@ -84,11 +85,15 @@ pub struct Tx<'a> {
     /// `None`: the group does not date its keys.
     #[doc(hidden)]
     pub dated: Option<DatedWrites>,
+    /// `None`: the group is no range of a growing map.
+    #[doc(hidden)]
+    pub growth: Option<&'a Growth>,
 }
 
 impl<'a> Tx<'a> {
     pub(crate) fn new(cursors: &'a Cursors<'_>, version: u32, unix_ms: u64) -> Tx<'a> {
-        Tx { source: cursors, writes: Writes::default(), version, unix_ms, has_revisions: true, dated: None }
+        let writes = Writes::default();
+        Tx { source: cursors, writes, version, unix_ms, has_revisions: true, dated: None, growth: None }
     }
 
     /// The machine's version that is in force for this entry, alike on every replica. Behaviour that is new in a version waits

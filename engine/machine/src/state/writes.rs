@@ -48,10 +48,7 @@ impl Writes {
         let overlapping: Vec<_> = self.cleared_in(&span).map(|(start, _)| start.to_vec()).collect();
         for start in overlapping {
             let end = self.cleared.remove(&start).flatten();
-            span = Span {
-                start: span.start.min(start),
-                end: span.end.zip(end).map(|(one, other)| one.max(other)),
-            };
+            span = span.hull(Span { start, end });
         }
         self.cleared.insert(span.start, span.end);
     }

@@ -149,8 +149,21 @@ pub trait App: Storage + 'static {
     }
 
     /// Hands out the decided commands since the last call that have used keys which they had not declared.
+    /// A range of a growing map hands out all of its work.
     fn take_traffic(&self) -> Traffic {
         Traffic::default()
+    }
+
+    /// About how many bytes the keys of a range of a growing map take.
+    #[doc(hidden)]
+    fn range_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether a range of a growing map has keys that a split can divide.
+    #[doc(hidden)]
+    fn has_boundary(&self) -> bool {
+        false
     }
 
     /// Hands out what the clients of this node are to learn of the work since the last call.

@@ -42,6 +42,15 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    /// The same work on some slots, if it was on all of them.
+    pub(crate) fn narrowed(mut self, slots: &std::ops::Range<u16>) -> Traffic {
+        for slot in self.samples.iter_mut().flat_map(|sample| [&mut sample.first, &mut sample.last]) {
+            let place = usize::from(*slot) * slots.len() / usize::from(net::slot::SLOT_COUNT);
+            *slot = slots.clone().nth(place).unwrap_or(0);
+        }
+        self
+    }
+
     /// Adds later requests.
     pub fn add(&mut self, later: Traffic) {
         self.requests += later.requests;

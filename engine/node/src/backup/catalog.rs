@@ -10,9 +10,11 @@ use raft::{EntryId, GroupId, Index, Term};
 use serde::{Deserialize, Serialize};
 use snapshot::{FILES_MAX, FileReference, Stage};
 
+use net::ranges::{GroupRange, RangeVersion};
 use net::slot::SLOT_COUNT;
 
 use crate::data_dir::MachineId;
+use crate::members::{Table, key_of_text};
 
 /// The version of the backup's format. A program reads its own version and older ones.
 pub const FORMAT: u32 = 0;
@@ -47,9 +49,63 @@ pub struct Catalog {
     /// The slots that a partial backup lacks, as inclusive ranges.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<(u16, u16)>,
+    /// The ranges of a growing map.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub map: Option<MapRanges>,
     /// The groups, by id.
     #[serde(rename = "group")]
     pub groups: Vec<Group>,
+}
+
+/// What the table of groups has said about a growing map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MapRanges {
+    /// The highest id that a range has had.
+    pub last_range: u32,
+    /// One for each group of the backup.
+    #[serde(rename = "range")]
+    pub ranges: Vec<MapRange>,
+}
+
+/// One range of such a map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MapRange {
+    /// Its group.
+    pub group: u32,
+    /// Its first key, [as text](crate::members::key_text).
+    pub first_key: String,
+    /// The count of the changes of its keys.
+    pub version: u16,
+}
+
+impl MapRanges {
+    /// Those of the groups that were saved. `None`: the first key of one is no longer known, as it has been merged away.
+    pub fn of(
+        saved: &[GroupRange],
+        last_range: u32,
+        first_key: impl Fn(GroupId) -> Option<String>,
+    ) -> Option<MapRanges> {
+        let range = |GroupRange { group, version, .. }: &GroupRange| {
+            Some(MapRange { group: group.0, first_key: first_key(*group)?, version: version.0 })
+        };
+        Some(MapRanges { last_range, ranges: saved.iter().map(range).collect::<Option<_>>()? })
+    }
+
+    /// The table for a restore. `None`: they do not fit the groups.
+    pub(super) fn table(&self, groups: &[Group]) -> Option<Table> {
+        let range = |Group { id, slots, .. }: &Group| {
+            let (own, (first, last)) = (self.ranges.iter().find(|own| own.group == *id)?, *slots.first()?);
+            let range = GroupRange {
+                group: GroupId(*id),
+                slots: first..last + 1,
+                version: RangeVersion(own.version),
+            };
+            Some((range, key_of_text(&own.first_key)?))
+        };
+        Table::of_ranges(groups.iter().map(range).collect::<Option<_>>()?, GroupId(self.last_range))
+    }
 }
 
 /// The state of one group at one entry.
@@ -123,6 +179,7 @@ impl Catalog {
             machine,
             has_moved_slots: false,
             missing: Vec::new(),
+            map: None,
             groups,
         }
     }
@@ -281,6 +338,7 @@ mod tests {
             began_unix_s: 1_700_000_000,
             ended_unix_s: 1_700_000_009,
             has_moved_slots: false,
+            map: None,
             missing: Vec::new(),
             machine: None,
             groups: vec![

@@ -41,6 +41,8 @@ pub(super) struct Offer {
     pub(super) machine: Option<MachineId>,
     pub(super) group_count: u32,
     pub(super) has_moved_slots: bool,
+    /// That of a growing map.
+    pub(super) table: Option<crate::members::Table>,
     pub(super) groups: Vec<SourceGroup>,
     /// The groups that it has and cannot give, each with the reason.
     pub(super) unusable: Vec<(u32, BackupError)>,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use machine::call::token_floor;
+use net::steps::TransactionId;
 use raft::{Config, EntryKind, EntrySpec, GroupId, HardState, NodeId};
 use raftlog::Log;
 use runtime::ReadDisk;
@@ -16,6 +17,8 @@ use super::{BackupError, disk_failed, sync, verify_file};
 use crate::base::level::Level;
 use crate::base::placement::Placement;
 use crate::data_dir::{DataDir, MachineId, Restoring, Wanted, log_dir, snapshots_dir};
+use crate::members::{Command, TableChange};
+use crate::moves::steps::Move;
 
 fn failed(error: impl ToString) -> BackupError {
     BackupError::Disk(error.to_string())
@@ -29,6 +32,12 @@ fn check_groups(source: &Source) -> Result<(), BackupError> {
                 .to_owned(),
         ));
     }
+    if let Some(table) = &source.table {
+        let is_whole = table.ranges.all().all(|id| source.groups.iter().any(|group| group.id == id.0));
+        return is_whole
+            .then_some(())
+            .ok_or_else(|| BackupError::Directory(super::source::ONE_BACKUP.to_owned()));
+    }
     let founded = net::slot::SlotMap::new(u16::try_from(source.group_count.max(1)).map_err(failed)?);
     if source.groups.iter().any(|group| {
         group.slots.first().is_some_and(|(_, last)| founded.slots(GroupId(group.id)).end != last + 1)
@@ -40,7 +49,7 @@ fn check_groups(source: &Source) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// The groups that have anything. Each of a map gets the floor of its tokens.
+/// The groups that have anything. Each of a map gets the floor of its tokens, and group 0 the table of a growing one.
 fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
     let mut groups = std::mem::take(&mut source.groups);
     let missing = Vec::from_iter(
@@ -53,10 +62,20 @@ fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
     );
     // A node finishes its transactions itself.
     let is_map = source.machine.as_ref().is_some_and(|machine| machine.name == token_floor::MACHINE);
-    groups.iter_mut().for_each(|group| {
-        group.due = Vec::from_iter(is_map.then(|| token_floor::entry(crate::base::clock::wall_ms())))
-    });
+    let floor = is_map.then(|| token_floor::entry(crate::base::clock::wall_ms()));
+    groups.iter_mut().for_each(|group| group.due = Vec::from_iter(floor.clone()));
     groups.retain(|group| group.last().index.0 > 0 || is_map);
+    for (group, table) in groups.iter_mut().zip(source.table.iter().filter(|table| table.has_grown()).cycle())
+    {
+        // The move that was under way has ended with its cluster, so what it has brought goes.
+        let end =
+            Move::TakeKeys { version: table.ranges.version(GroupId(group.id)), keys: machine::Span::NONE };
+        end.as_step(TransactionId::default(), |step| group.due.push(step.to_vec()));
+    }
+    groups.extend(source.table.clone().map(|table| SourceGroup {
+        due: vec![Command::Table(TableChange::Restore(Box::new(table))).encode()],
+        ..SourceGroup::of_files(0, raft::EntryId::ZERO, PathBuf::new(), Vec::new())
+    }));
     groups
 }
 
@@ -103,6 +122,7 @@ pub fn seed(mut source: Source, data: &Path, node: NodeId, shards: Option<u32>) 
             .map_err(failed)?;
         written.recv().map_err(failed)??;
     }
+    source.table.iter().try_for_each(|table| dir.store_table(table)).map_err(failed)?;
     if let Some(machine) = source.machine {
         dir.belongs_to(&MachineId { first: machine.first.or(Some(machine.version)), ..machine })
             .map_err(failed)?;

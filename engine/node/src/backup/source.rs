@@ -17,6 +17,9 @@ pub use super::reading::{Cut, Reading};
 use super::reading::{Offer, damaged};
 use crate::data_dir::MachineId;
 
+/// Why other sources of a growing map are refused.
+pub(super) const ONE_BACKUP: &str = "a map that has split into ranges is restored from one whole backup, and not from the directories of its nodes";
+
 /// What is restored.
 pub struct Source {
     /// Its description, which the cluster's id follows in reports.
@@ -29,6 +32,8 @@ pub struct Source {
     pub group_count: u32,
     /// Its groups have split or merged.
     pub has_moved_slots: bool,
+    /// The table of a growing map, whose cluster counts as one of a single group.
+    pub(super) table: Option<crate::members::Table>,
     /// The groups, by id.
     pub groups: Vec<SourceGroup>,
     /// Notes about data that is known to be missing or in doubt.
@@ -58,6 +63,8 @@ impl Offer {
                 dir.display()
             )));
         }
+        let unfit = || damaged("the ranges in the catalog do not fit its groups");
+        let table = catalog.map.map(|map| map.table(&catalog.groups).ok_or_else(unfit)).transpose()?;
         let mut groups = Vec::new();
         for group in catalog.groups {
             let saved = SourceGroup::of_files(
@@ -69,13 +76,15 @@ impl Offer {
             groups.push(SourceGroup { slots: group.slots, ..saved });
         }
         let Catalog { cluster, machine, has_moved_slots, .. } = catalog;
-        let group_count = groups.iter().map(|group| group.id).max().unwrap_or(0);
+        let group_count =
+            table.as_ref().map_or_else(|| groups.iter().map(|group| group.id).max().unwrap_or(0), |_| 1);
         Ok(Offer {
             name: "backup".to_owned(),
             cluster,
             machine,
             group_count,
-            has_moved_slots,
+            has_moved_slots: has_moved_slots && table.is_none(),
+            table,
             groups,
             ..Offer::default()
         })
@@ -108,6 +117,11 @@ impl Source {
                 dirs[other].display()
             )));
         }
+        if offers.len() > 1
+            && offers.iter().flat_map(|offer| &offer.table).any(crate::members::Table::has_grown)
+        {
+            return Err(BackupError::Directory(ONE_BACKUP.to_owned()));
+        }
         let mut source = Source {
             name: Vec::from_iter(offers.iter().map(|offer| &*offer.name)).join(" and ") + " of cluster",
             cluster: offers[0].cluster.clone(),
@@ -117,6 +131,7 @@ impl Source {
                 .max_by_key(|machine| machine.version),
             group_count: offers.iter().map(|offer| offer.group_count).max().unwrap_or(0),
             has_moved_slots: offers.iter().any(|offer| offer.has_moved_slots),
+            table: offers[0].table.clone(),
             groups: Vec::new(),
             notes: Vec::new(),
             reading,

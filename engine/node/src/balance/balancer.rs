@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use raft::{GroupId, NodeId, Time};
@@ -88,6 +89,15 @@ impl Finding {
     }
 }
 
+/// A split that was ordered. Its source may find no boundary, and each try uses up the id of a group.
+#[derive(Debug)]
+struct Tried {
+    slots: Range<u16>,
+    /// While the group still has those slots, the next try waits until then. The wait doubles with each one.
+    until: Time,
+    wait: Duration,
+}
+
 /// The memory of the leader of group 0.
 #[derive(Debug, Default)]
 pub(crate) struct Balancer {
@@ -100,6 +110,8 @@ pub(crate) struct Balancer {
     held_until: Time,
     /// No command is sent before this time, because the last ones may be on their way.
     rests_until: Time,
+    /// The last split of each range of a growing map.
+    tried: BTreeMap<GroupId, Tried>,
     pub(crate) findings: Vec<Lasting>,
     pub(crate) planner: Planner,
 }
@@ -171,6 +183,7 @@ impl Balancer {
                         ranges: &table.ranges,
                         placing: &table.placing,
                         sizes,
+                        are_ranges: table.bounds.is_some(),
                         group_bytes_max,
                         undone,
                         loads: &loads,
@@ -241,7 +254,11 @@ impl Balancer {
     fn act(&mut self, now: Time, loads: &[(NodeId, Report)], basis: &Basis<'_>) -> Vec<Command> {
         let &Basis { members, table, founded, sizes, group_bytes_max, .. } = basis;
         let is_on = self.is_on(members);
-        let can_be_done = |lasting: &Lasting| is_on && lasting.due <= now && lasting.finding.is_move();
+        self.tried.retain(|group, tried| table.ranges.slots(*group) == tried.slots);
+        let rests = |finding| matches!(finding, Finding::Split { group, .. } if self.tried.get(&group).is_some_and(|tried| now < tried.until));
+        let can_be_done = |lasting: &Lasting| {
+            is_on && lasting.due <= now && lasting.finding.is_move() && !rests(lasting.finding)
+        };
         let Some(place) = self.findings.iter().position(can_be_done) else {
             let is_advice = |lasting: &&mut Lasting| {
                 lasting.due <= now && !matches!(lasting.finding, Finding::Merge { .. })
@@ -255,8 +272,16 @@ impl Balancer {
         let finding = self.findings.remove(place).finding;
         tracing::info!("{finding}");
         match finding {
-            Finding::Split { at, shard, shards, strain, .. } => {
+            Finding::Split { group, at, shard, shards, strain } => {
                 runtime::mark!("balance.split");
+                if table.bounds.is_some() {
+                    let wait = self
+                        .tried
+                        .get(&group)
+                        .map_or(basis.hold_time * MERGE_HOLD_TIMES, |tried| 2 * tried.wait);
+                    self.tried
+                        .insert(group, Tried { slots: table.ranges.slots(group), until: now + wait, wait });
+                }
                 let (rate, used) = sums(loads);
                 let trial = matches!(strain, Strain::Busy { .. }).then(|| Trial { at, rate, used }.begin());
                 trial

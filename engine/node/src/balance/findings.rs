@@ -40,6 +40,8 @@ pub(super) struct Facts<'f> {
     pub(super) ranges: &'f Ranges,
     pub(super) placing: &'f Placing,
     pub(super) sizes: Sizes<'f>,
+    /// The groups are ranges of a growing map, whose slots stand for shares of their work or size.
+    pub(super) are_ranges: bool,
     /// A larger group is split.
     pub(super) group_bytes_max: u64,
     /// The ranges whose split was undone.
@@ -255,12 +257,16 @@ impl Survey<'_> {
         of_shard: u64,
         cores: &[CoreLoad],
     ) -> Option<Finding> {
-        let work = Some(work_in(self.facts.loads, self.facts.ranges.slots(group)))
-            .filter(|work| work.samples.len() >= SAMPLES_MIN)?;
+        let work = work_in(self.facts.loads, self.facts.ranges.slots(group));
+        let halves = self.facts.are_ranges && matches!(strain, Strain::Large { .. }) && work.slots.len() > 1;
+        (halves || work.samples.len() >= SAMPLES_MIN).then_some(())?;
         let covers = |undone: &Range<u16>| undone.start <= work.slots.start && work.slots.end <= undone.end;
         let split = || {
             // The advice on hash tags comes first, because more cores would not help such work.
-            let at = work.boundary(target.map_or(of_shard / 2, |(_, wanted)| wanted), of_shard)?;
+            let at = match halves {
+                true => work.slots.start.midpoint(work.slots.end),
+                false => work.boundary(target.map_or(of_shard / 2, |(_, wanted)| wanted), of_shard)?,
+            };
             let (shard, _) = target.ok_or(Hindrance::NoRoom)?;
             match () {
                 () if self.facts.undone.iter().any(covers) && !runtime::mutant!("balance.forgets") => {

@@ -298,6 +298,7 @@ fn neighbours_on_different_nodes_merge_only_if_their_shared_work_weighs_and_thre
     let table = placed(6, &[[1, 2, 3], [1, 2, 3], [4, 5, 6]]).table.unwrap();
     let merges = |busy, free_bytes| {
         let found = findings(&Facts {
+            are_ranges: false,
             ranges: &table.ranges,
             placing: &table.placing,
             sizes: &|_| 3 * GIB,

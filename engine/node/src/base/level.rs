@@ -85,3 +85,9 @@ pub const DATING: Feature = Feature { what: "a transaction or snapshot of a map"
 
 /// Time entries that name the range in which they remove expired keys.
 pub const RANGED_EXPIRY: Feature = Feature { what: "expiry by ranges", needs: Level(4) };
+
+/// The commands of group 0 about a group that is founded on an extract.
+pub(crate) const EXTRACTS: Feature = Feature { what: "a split by files", needs: Level(4) };
+
+/// The boundaries of a map in the table of groups, and all that its ranges log.
+pub const GROWING: Feature = Feature { what: "a map that grows", needs: Level(4) };

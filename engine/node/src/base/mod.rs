@@ -1,6 +1,7 @@
 //! Small types that all layers use.
 
 pub mod address;
+pub mod by_group;
 pub mod clock;
 pub mod error;
 pub mod fatal;

@@ -9,6 +9,7 @@ use raft::GroupId;
 use super::Directory;
 use crate::app::ReadSnapshots;
 use crate::app::SharedVersions;
+use crate::base::by_group::ByGroup;
 use crate::base::level::{DATING, VERSIONS};
 use crate::data_dir::MachineId;
 use crate::members::{Lineage, Program};
@@ -21,8 +22,8 @@ pub struct MachineFacts {
     pub has_versions: bool,
     /// The versions of the cluster's machine.
     pub versions: Arc<SharedVersions>,
-    /// The read snapshots of each group, by its number. Only a machine with versions has any.
-    snapshots: Vec<Arc<ReadSnapshots>>,
+    /// The read snapshots of each group. Only a machine with versions has any.
+    snapshots: ByGroup<Arc<ReadSnapshots>>,
     /// It has been compared with the cluster's in this start.
     pub(crate) is_compared: AtomicBool,
 }
@@ -36,7 +37,7 @@ impl MachineFacts {
         versions.adopt(Versions { first, current, are_logged: has_versions && stored.first.is_some() });
         let program =
             Program { version: own.version, data: Lineage { first, current, name: own.name.clone() } };
-        let snapshots = (0..=groups).filter(|_| has_versions).map(|_| Arc::default()).collect();
+        let snapshots = ByGroup::new(if has_versions { groups } else { 0 });
         MachineFacts { program, has_versions, versions, snapshots, is_compared: AtomicBool::new(false) }
     }
 
@@ -46,8 +47,13 @@ impl MachineFacts {
     }
 
     /// The read snapshots of a group.
-    pub fn snapshots(&self, group: GroupId) -> Option<&Arc<ReadSnapshots>> {
-        self.snapshots.get(group.0 as usize)
+    pub fn snapshots(&self, group: GroupId) -> Option<Arc<ReadSnapshots>> {
+        self.has_versions.then(|| self.snapshots.get(group))
+    }
+
+    /// Lets go of those of a retired group. Programs can still read the ones that they have.
+    pub fn forget_snapshots(&self, group: GroupId) {
+        self.snapshots.remove(group);
     }
 
     /// Whether nodes compare it.

@@ -57,7 +57,10 @@ impl Metering {
         self.count = (self.count + 1) % MEASURES_PER_LOOK;
         if self.count == 0 && directory.is_measured.load(Relaxed) {
             for (shard, core) in shards.iter().zip(self.of_second.measure(&threads)) {
-                shard.set_core_load(without_connections(core, shard.machine_us.swap(0, Relaxed)));
+                // All work for a map moves with its keys.
+                let (machine_us, is_all) =
+                    (shard.machine_us.swap(0, Relaxed), directory.has_growing_map.load(Relaxed));
+                shard.set_core_load(if is_all { core } else { without_connections(core, machine_us) });
             }
         }
     }

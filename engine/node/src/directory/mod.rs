@@ -6,6 +6,7 @@ mod calling;
 pub(crate) mod checkups;
 pub mod claim;
 pub(crate) mod dataset;
+pub(crate) mod extraction;
 mod groups;
 mod lag;
 mod latest_time;
@@ -33,8 +34,8 @@ use crate::base::level::{Feature, Level, TooLow};
 use crate::base::placement::Placement;
 use crate::members::{Holders, MemberState, Members, Table};
 use crate::metrics::ShardMetrics;
-use crate::moves::extraction::Extraction;
 pub use alone::Contact;
+use extraction::Extraction;
 use groups::GroupTable;
 pub use machine::MachineFacts;
 pub use nodes::NodeFacts;
@@ -70,6 +71,8 @@ pub struct Directory {
     pub access: Access,
     /// What the node's fronts tell its applications. The wrapper keeps the released handles unwind safe.
     pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
+    /// Its table has [bounds](Table::bounds).
+    pub has_growing_map: AtomicBool,
     /// The certificates and secrets of its sockets.
     pub(crate) tls: AssertUnwindSafe<crate::tls::Tls>,
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
@@ -110,6 +113,7 @@ impl Directory {
             node,
             placement,
             groups: GroupTable::new(node, &table),
+            has_growing_map: AtomicBool::new(table.bounds.is_some()),
             table: RwLock::new(Arc::new(table)),
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
@@ -210,6 +214,7 @@ impl Directory {
         let mut known = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if known.age() < table.age() || runtime::mutant!("table.replayed_is_taken") {
             self.groups.follow(table);
+            self.has_growing_map.store(table.bounds.is_some(), Ordering::Relaxed);
             *known = Arc::clone(table);
         }
     }

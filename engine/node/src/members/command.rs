@@ -272,7 +272,13 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
         Ok(
             Command::SplitByFiles { .. }
             | Command::Table(TableChange::Founded { .. } | TableChange::Refound { .. }),
-        ) => crate::moves::extraction::EXTRACTS.needs,
+        ) => crate::base::level::EXTRACTS.needs,
+        Ok(Command::Table(
+            TableChange::Grow
+            | TableChange::SplitAtKey { .. }
+            | TableChange::Bound { .. }
+            | TableChange::Restore(_),
+        )) => crate::base::level::GROWING.needs,
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,
         Ok(Command::Passwords(_) | Command::Setup(_)) => PASSWORDS.needs,

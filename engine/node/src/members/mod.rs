@@ -17,6 +17,7 @@
 //! In a [placed](Placing) cluster step 3 concerns only group 0. The other groups gain and lose replicas by orders of the balancer.
 
 mod balancing;
+mod bounds;
 mod command;
 pub(crate) mod encoding;
 mod joining;
@@ -32,6 +33,7 @@ mod versions;
 mod whereabouts;
 
 pub(crate) use balancing::Trial;
+pub use bounds::{BOUNDARY_BYTES_MAX, key_of_text, key_text};
 #[cfg(feature = "fuzzing")]
 pub use command::command_again;
 #[cfg(feature = "simulation")]

@@ -211,6 +211,9 @@ impl Members {
     fn with_slots(&self, table: &Table, change: &TableChange) -> Result<Table, Verdict> {
         let holders = match *change {
             TableChange::Split { at: at @ ..SLOT_COUNT, .. } => table.placing.of(table.ranges.group(at)),
+            TableChange::SplitAtKey { ref key, .. } => {
+                table.group_of_key(key).and_then(|own| table.placing.of(own))
+            }
             // A change of the members may wait for the unfounded group, so its successor cannot wait for that change.
             TableChange::Refound { group, .. } => {
                 let stays = |(node, disk): &&(NodeId, u64)| {

@@ -16,10 +16,14 @@ use net::ranges::{GroupRange, RangeVersion, Ranges, joined, without};
 use net::slot::{SLOT_COUNT, SlotMap};
 use raft::{GroupId, NodeId};
 
+use super::bounds::{self, Bounds};
 use super::command::Verdict;
-use super::encoding::{Fields, Malformed, put_u16, put_u64};
+use super::encoding::{Fields, Malformed, put_long_bytes, put_u16, put_u64};
 use super::placing::Placing;
 use crate::base::placement::Placement;
+
+/// The bit in the state of an encoded table which says that it has bounds.
+const HAS_BOUNDS: u8 = 8;
 
 /// The disks that are the first voters of a group.
 pub(crate) type Founders = Vec<(NodeId, u64)>;
@@ -53,6 +57,14 @@ pub enum TableChange {
     Founded { group: GroupId },
     /// Retires the unfounded group, and makes an empty one in its place, on the same shard of a node with `shards`.
     Refound { group: GroupId, shards: u16 },
+    /// Lets the map in the only group [grow](super::bounds). Needs `GROWING`, as do the next two.
+    Grow,
+    /// Makes a new group for the keys of such a map from `key` to the end of their range.
+    SplitAtKey { key: Vec<u8>, shards: u16 },
+    /// Gives the new group of a `Split` its first key.
+    Bound { group: GroupId, key: Vec<u8> },
+    /// Gives a new cluster the table of a restored map. A restore writes it as the first entry.
+    Restore(Box<Table>),
 }
 
 /// The table.
@@ -68,11 +80,13 @@ pub struct Table {
     pub is_cancelled: bool,
     /// The only node that may begin the log of the order's new group, until that is founded.
     pub extractor: Option<NodeId>,
+    /// The first keys of the groups of a growing map.
+    pub bounds: Option<Bounds>,
     /// The nodes that hold each group.
     pub placing: Placing,
     /// The founders of the groups that splits have made.
     founders: BTreeMap<GroupId, Founders>,
-    retired: BTreeSet<GroupId>,
+    pub(super) retired: BTreeSet<GroupId>,
 }
 
 impl Table {
@@ -85,6 +99,7 @@ impl Table {
             order: None,
             is_cancelled: false,
             extractor: None,
+            bounds: None,
             placing: Placing::default(),
             founders: BTreeMap::new(),
             retired: BTreeSet::new(),
@@ -174,16 +189,12 @@ impl Table {
                 next.add_target(&mut all, MoveOrder { from, to, slots: at..own.end }, founders);
             }
             TableChange::Split { .. } => return Err(Verdict::Outdated),
-            TableChange::Merge { from, to, .. } => {
-                if self.is_retired(from)
-                    || self.order.as_ref().is_some_and(|own| (own.from, own.to) == (from, to))
-                {
-                    return Err(Verdict::Done);
-                }
-                is_free.then_some(()).ok_or(Verdict::Busy)?;
-                let (slots, other) = (self.ranges.slots(from), self.ranges.slots(to));
-                joined(&other, &slots).filter(|_| !other.is_empty()).ok_or(Verdict::NoNeighbours)?;
-                next.order = Some(MoveOrder { from, to, slots });
+            TableChange::Merge { from, to, .. } => next.order = Some(self.merge_order(from, to)?),
+            TableChange::Grow
+            | TableChange::SplitAtKey { .. }
+            | TableChange::Bound { .. }
+            | TableChange::Restore(_) => {
+                return self.with_bounds_changed(change, founders);
             }
             TableChange::Moved { from, before, ref slots } => {
                 let is_due = |order: &&MoveOrder| {
@@ -226,6 +237,20 @@ impl Table {
         next.with_ranges(all)
     }
 
+    fn merge_order(&self, mut from: GroupId, mut to: GroupId) -> Result<MoveOrder, Verdict> {
+        // The first key of a map's group never changes.
+        if self.bounds.is_some() && (1..=self.ranges.slots(to).start).contains(&self.ranges.slots(from).end) {
+            (from, to) = (to, from);
+        }
+        if self.is_retired(from) || self.order.as_ref().is_some_and(|own| (own.from, own.to) == (from, to)) {
+            return Err(Verdict::Done);
+        }
+        self.order.is_none().then_some(()).ok_or(Verdict::Busy)?;
+        let (slots, other) = (self.ranges.slots(from), self.ranges.slots(to));
+        joined(&other, &slots).filter(|_| !other.is_empty()).ok_or(Verdict::NoNeighbours)?;
+        Ok(MoveOrder { from, to, slots })
+    }
+
     /// Begins a split with its new group. `all` are the ranges to come.
     fn add_target(&mut self, all: &mut Vec<GroupRange>, order: MoveOrder, founders: Founders) {
         all.push(GroupRange { group: order.to, slots: 0..0, version: RangeVersion::FIRST });
@@ -237,6 +262,7 @@ impl Table {
     fn retire(&mut self, all: &mut Vec<GroupRange>, group: GroupId) {
         all.retain(|range| range.group != group);
         self.founders.remove(&group);
+        self.bounds.iter_mut().for_each(|bounds| drop(bounds.remove(&group)));
         self.placing.retire(group);
         self.retired.insert(group);
     }
@@ -271,6 +297,9 @@ impl Table {
         let has_moved_all = self.left_to_move().is_empty();
         self.order.take_if(|order| has_moved_all && !self.ranges.slots(order.from).is_empty());
         self.is_cancelled &= self.order.is_some();
+        if self.bounds.is_some() && self.order.is_none() {
+            self.ranges = bounds::with_room(self.ranges);
+        }
         Ok(self)
     }
 
@@ -290,6 +319,7 @@ impl Table {
     /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..][placing ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
     /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
     /// A 2 in place of its 1 says that it is cancelled, and either is greater by 2 if an extractor 2 follows the order.
+    /// It is greater by 8 if the [bounds] follow the placing.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_u64(&mut out, self.version);
@@ -308,13 +338,15 @@ impl Table {
         out.push(
             u8::from(self.order.is_some())
                 + u8::from(self.is_cancelled)
-                + 2 * u8::from(self.extractor.is_some()),
+                + 2 * u8::from(self.extractor.is_some())
+                + HAS_BOUNDS * u8::from(self.bounds.is_some()),
         );
         if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
         self.extractor.iter().for_each(|node| put_u16(&mut out, node.0));
         self.placing.put(&mut out);
+        self.bounds.iter().for_each(|bounds| bounds::put(bounds, &mut out));
         out
     }
 
@@ -339,7 +371,7 @@ impl Table {
                 .ok_or(Malformed)?;
         }
         let retired = (0..fields.u16()?).map(|_| read_id(fields)).collect::<Result<_, _>>()?;
-        let state = fields.byte()?;
+        let (state, has_bounds) = fields.byte().map(|byte| (byte & !HAS_BOUNDS, byte & HAS_BOUNDS > 0))?;
         let order = match state {
             0 => None,
             _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
@@ -354,6 +386,7 @@ impl Table {
             order,
             is_cancelled: matches!(state, 2 | 4),
             extractor,
+            bounds: has_bounds.then(|| bounds::read(fields)).transpose()?,
             placing,
             founders,
             retired,
@@ -366,11 +399,12 @@ impl TableChange {
     pub(super) fn founded(&self) -> u16 {
         match *self {
             TableChange::Split { founded, .. } | TableChange::Merge { founded, .. } => founded,
+            TableChange::Grow | TableChange::Restore(_) => 1,
             _ => 0,
         }
     }
 
-    /// Appends its kind and its fields in their order, 2 bytes each.
+    /// Appends its kind and its fields in their order, 2 bytes each. A key comes last, behind its length.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         match *self {
             TableChange::Split { founded, at, shards, shard } => {
@@ -384,6 +418,19 @@ impl TableChange {
             TableChange::Cancel { from } => put_all(out, [5, id_of(from)]),
             TableChange::Founded { group } => put_all(out, [6, id_of(group)]),
             TableChange::Refound { group, shards } => put_all(out, [7, id_of(group), shards]),
+            TableChange::Grow => put_all(out, [8]),
+            TableChange::SplitAtKey { shards, ref key } => {
+                put_all(out, [9, shards]);
+                put_long_bytes(out, key);
+            }
+            TableChange::Restore(ref table) => {
+                put_all(out, [11]);
+                put_long_bytes(out, &table.encode());
+            }
+            TableChange::Bound { group, ref key } => {
+                put_all(out, [10, id_of(group)]);
+                put_long_bytes(out, key);
+            }
         }
     }
 
@@ -405,12 +452,16 @@ impl TableChange {
             5 => TableChange::Cancel { from: read_id(fields)? },
             6 => TableChange::Founded { group: read_id(fields)? },
             7 => TableChange::Refound { group: read_id(fields)?, shards: fields.u16()? },
+            8 => TableChange::Grow,
+            9 => TableChange::SplitAtKey { shards: fields.u16()?, key: fields.long_bytes()?.to_vec() },
+            10 => TableChange::Bound { group: read_id(fields)?, key: fields.long_bytes()?.to_vec() },
+            11 => TableChange::Restore(Box::new(Table::decode(fields.long_bytes()?).ok_or(Malformed)?)),
             _ => return Err(Malformed),
         })
     }
 }
 
-fn id_of(group: GroupId) -> u16 {
+pub(super) fn id_of(group: GroupId) -> u16 {
     u16::try_from(group.0).expect("the ids of groups have 16 bits")
 }
 
@@ -418,11 +469,11 @@ fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u16; N]) {
     numbers.into_iter().for_each(|number| put_u16(out, number));
 }
 
-fn put_count(out: &mut Vec<u8>, count: usize) {
+pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {
     put_u16(out, u16::try_from(count).expect("no list is longer than that of all ids"));
 }
 
-fn read_id(fields: &mut Fields<'_>) -> Result<GroupId, Malformed> {
+pub(super) fn read_id(fields: &mut Fields<'_>) -> Result<GroupId, Malformed> {
     Ok(GroupId(fields.u16()?.into()))
 }
 

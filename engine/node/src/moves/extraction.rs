@@ -13,23 +13,19 @@
 //! Only the extractor can begin the group's log, so the replicas cannot disagree on its first state. If the extraction fails, that replica
 //! begins empty, and the slots move by steps. If the group gets no leader or the split is cancelled, an empty group takes its place.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use net::level::{Feature, Level};
 use net::slot::SLOT_COUNT;
-use net::steps::TransactionId;
-use raft::{GroupId, Index, NodeId};
-use snapshot::{Encoding, HeldCheckpoint};
+use raft::{GroupId, NodeId};
 
 use super::mover::{Cargo, Copying, Mover};
 use super::steps::{Left, Move};
+use crate::base::level::EXTRACTS;
 use crate::directory::Directory;
+use crate::directory::extraction::{Extraction, Stage};
 use crate::members::{Command, MoveOrder, TableChange};
 use crate::transactions::{MALFORMED, Trouble};
-
-/// The commands of group 0 about a group that is founded on an extract.
-pub(crate) const EXTRACTS: Feature = Feature { what: "a split by files", needs: Level(4) };
 
 /// An extract reads the whole checkpoint, so it is to have one part in this many of the slots at least.
 const SLOT_PARTS_MAX: usize = 4;
@@ -40,7 +36,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 /// The node that is to extract the slots of a split at `at`. `None`: they move by steps.
 pub(crate) fn extractor_for(directory: &Directory, at: u16, bytes_min: u64) -> Option<NodeId> {
-    let ranges = &directory.table().ranges;
+    let ranges = &Some(directory.table()).filter(|table| table.bounds.is_none())?.ranges;
     let group = (at < SLOT_COUNT && directory.allows(&EXTRACTS).is_ok()).then(|| ranges.group(at))?;
     let (own, moving) = (ranges.slots(group).len(), usize::from(ranges.slots(group).end - at));
     let pays = moving * SLOT_PARTS_MAX >= own && moving_bytes(directory, at) >= bytes_min;
@@ -57,38 +53,6 @@ pub(crate) fn moving_bytes(directory: &Directory, at: u16) -> u64 {
     directory.groups.bytes(group).saturating_mul(u64::from(slots.end - at)) / slots.len() as u64
 }
 
-/// What a mover shares with the stores of the two groups. It ends with the mover's step.
-pub(crate) struct Extraction {
-    pub(crate) order: MoveOrder,
-    /// The id of the step, in which the keys arrive.
-    pub(crate) id: TransactionId,
-    stage: Mutex<Stage>,
-}
-
-/// How far an extraction is.
-pub(crate) enum Stage {
-    Surveying,
-    /// The source group is to take a checkpoint with all that it has applied.
-    Surveyed,
-    /// That checkpoint is to have this entry.
-    Flushing(Index),
-    /// The target's shard may begin.
-    Flushed {
-        source: HeldCheckpoint,
-        encoding: Encoding,
-        file_bytes: u64,
-    },
-    Writing,
-    Installed,
-    Failed,
-}
-
-impl Extraction {
-    pub(crate) fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Mover<'_> {
     /// The step of an order whose target group is not founded yet.
     pub(super) async fn found_target(
@@ -103,8 +67,7 @@ impl Mover<'_> {
         if extractor != self.directory.node || self.shared.extracted_for.replace(Some(to)) == Some(to) {
             return self.await_founding(None).await;
         }
-        let extraction =
-            Arc::new(Extraction { order: self.order.clone(), id: self.id, stage: Stage::Surveying.into() });
+        let extraction = Arc::new(Extraction::new(self.order.clone(), self.id));
         self.directory.set_extraction(&extraction);
         let version = self.table.ranges.version(from);
         self.ask([(from, Move::Give { version, slots: slots.clone(), with_keyless: true })]).await?;
@@ -118,7 +81,7 @@ impl Mover<'_> {
             return Err(Trouble::Lost);
         }
         runtime::mark!("extract.catches_up");
-        self.hand_over(cargo, slots.clone(), Copying::AfterExtract).await
+        self.hand_over(cargo, slots.clone(), Copying::All).await
     }
 
     /// Has an empty group take the place of the target group.

@@ -21,9 +21,11 @@
 //! | `steps.rs` | the messages and their answers |
 //! | `mover.rs` | one step |
 //! | `extraction.rs` | the one step of a large split, whose keys travel as files |
+//! | `key_ranges.rs` | the one step that moves a range of a map's keys |
 //! | this one | when a shard begins a step, and its pace |
 
 pub(crate) mod extraction;
+mod key_ranges;
 mod mover;
 pub mod steps;
 
@@ -32,6 +34,8 @@ use std::sync::Arc;
 
 use net::level::Level;
 
+pub(crate) use key_ranges::CUTOVER;
+pub use key_ranges::MapKeys;
 pub use mover::{Cargo, Mover};
 pub use steps::Move;
 

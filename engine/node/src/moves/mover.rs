@@ -77,8 +77,8 @@ pub(super) struct Shared {
 pub(super) enum Copying {
     /// Before the lock: all keys of a step, and then [`CATCHING_ROUNDS`] at most.
     Step,
-    /// Before the lock: all changes since an extract. The source group gives up if they are too many.
-    AfterExtract,
+    /// Before the lock: all, until a round leaves nothing. After an extract the source group gives up if the changes are too many.
+    All,
     /// All that is left.
     Locked,
 }
@@ -134,6 +134,9 @@ impl Mover<'_> {
     async fn step(&mut self, cargo: &impl Cargo) -> Result<(), Trouble> {
         if let Some(extractor) = self.table.extractor {
             return self.found_target(cargo, extractor).await;
+        }
+        if self.table.bounds.is_some() {
+            return self.move_keys(cargo).await;
         }
         let (&MoveOrder { from, to, .. }, ranges) = (self.order, &self.table.ranges);
         let [source, target] = self.look().await?;
@@ -330,7 +333,7 @@ impl Mover<'_> {
     }
 
     /// Locks both groups as a whole.
-    async fn lock(&self) -> Result<(), Trouble> {
+    pub(super) async fn lock(&self) -> Result<(), Trouble> {
         let mut attempt = 0;
         loop {
             let round = self.groups().map(|group| (group, Claim::whole(), Vec::new()));
@@ -347,7 +350,7 @@ impl Mover<'_> {
     }
 
     /// Changes both ranges in one transaction. It ends without an error once that may be committed.
-    async fn cut_over(&self, cargo: &impl Cargo, slots: Range<u16>) -> Result<(), Trouble> {
+    pub(super) async fn cut_over(&self, cargo: &impl Cargo, slots: Range<u16>) -> Result<(), Trouble> {
         let (link, &MoveOrder { from, to, .. }) = (self.link, self.order);
         let [source, target] = self.look().await?;
         if target.ahead_ms.wrapping_sub(source.ahead_ms).cast_signed() != self.shift_ms {
@@ -388,11 +391,11 @@ impl Mover<'_> {
     }
 
     /// Tells the table of slots that have moved without its knowing.
-    async fn report(&self, slots: Range<u16>) -> Result<(), Trouble> {
+    pub(super) async fn report(&self, slots: Range<u16>) -> Result<(), Trouble> {
         self.write(GroupId(0), Command::Table(self.moved(slots)).encode()).await
     }
 
-    async fn retire(&self) -> Result<(), Trouble> {
+    pub(super) async fn retire(&self) -> Result<(), Trouble> {
         self.link.sleep(EMPTY_FOR).await;
         self.write(GroupId(0), Command::Table(TableChange::Retire { group: self.order.from }).encode()).await
     }

@@ -2,12 +2,22 @@
 
 use std::ops::Range;
 
+use machine::Span;
 use net::level::{Feature, Level};
 use net::pack::{Pack, put_number, put_numbers};
 use net::ranges::RangeVersion;
 use net::slot::SLOT_COUNT;
 use net::steps::answers::YES;
 use net::steps::{Step, StepAction, TransactionId};
+
+/// What a boundary in a growing map divides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// The requests of the last moments.
+    Work = 0,
+    /// The bytes of the keys and values.
+    Size = 1,
+}
 
 /// The times of two groups count as the same while they differ by this much at most. Logs depend on it.
 pub const SAME_TIME_MS: u64 = 1000;
@@ -23,6 +33,10 @@ pub fn put_slots(out: &mut Vec<u8>, slots: &Range<u16>) {
 /// Reads one.
 pub fn take_slots(pack: &mut Pack<'_>) -> Option<Range<u16>> {
     Some(pack.number()?..pack.number()?).filter(|slots| slots.start <= slots.end && slots.end <= SLOT_COUNT)
+}
+
+fn take_keys(pack: &mut Pack<'_>) -> Option<Span> {
+    Some(Span { start: pack.next()?.to_vec(), end: pack.next().map(<[u8]>::to_vec) })
 }
 
 /// A message to one of the two groups. Those of one attempt to move some slots have one id.
@@ -43,7 +57,13 @@ pub enum Move<'a> {
     Survey { round: u64 },
     /// Stores records, whose deadlines are `shift_ms` later in this group. Rounds count from 1.
     Fill { round: u64, shift_ms: i64, records: &'a [u8] },
-    /// A read of the application's own. It begins with the number 5, with 7 to 9, or with one from 11 on.
+    /// As `Give`, for a range of a map's keys. Without keys it only ends what it has noted.
+    GiveKeys { version: RangeVersion, keys: Span },
+    /// As `Take`, for such a range.
+    TakeKeys { version: RangeVersion, keys: Span },
+    /// A read that answers a key behind the yes. About `share` of 65,536 parts of the range lie before it.
+    Boundary { measure: Measure, share: u16 },
+    /// A read of the application's own. It begins with the number 5, with 7 to 9, or with one from 14 on.
     Own(&'a [u8]),
 }
 
@@ -68,9 +88,20 @@ impl<'a> Move<'a> {
                 put_numbers(out, [4, round, shift_ms.cast_unsigned()]);
                 out.extend_from_slice(records);
             }
+            Move::GiveKeys { version, ref keys } | Move::TakeKeys { version, ref keys } => {
+                put_numbers(
+                    out,
+                    [if matches!(self, Move::GiveKeys { .. }) { 11 } else { 12 }, version.0.into()],
+                );
+                [&keys.start].into_iter().chain(&keys.end).for_each(|key| net::pack::put(out, key));
+            }
+            Move::Boundary { measure, share } => put_numbers(out, [13, share.into(), measure as u64]),
             Move::Own(bytes) => out.extend_from_slice(bytes),
         }
-        let is_write = matches!(self, Move::Give { .. } | Move::Take { .. } | Move::Fill { .. });
+        let is_write = !matches!(
+            self,
+            Move::Look | Move::Export { .. } | Move::Survey { .. } | Move::Boundary { .. } | Move::Own(_)
+        );
         send(&Step::new(id, StepAction::Move { is_write, bytes: out }));
     }
 
@@ -96,6 +127,12 @@ impl<'a> Move<'a> {
                 records: pack.0,
             },
             10 => Move::Survey { round: pack.number()? },
+            11 => Move::GiveKeys { version: RangeVersion(pack.number()?), keys: take_keys(pack)? },
+            12 => Move::TakeKeys { version: RangeVersion(pack.number()?), keys: take_keys(pack)? },
+            13 => Move::Boundary {
+                share: pack.number()?,
+                measure: *[Measure::Work, Measure::Size].get(pack.number::<usize>()?)?,
+            },
             _ => Move::Own(bytes),
         })
     }
@@ -125,7 +162,7 @@ impl Left {
 pub struct Holdings {
     /// The version of its range.
     pub version: RangeVersion,
-    /// That range.
+    /// That range. A map's group does not know its slots.
     pub slots: Range<u16>,
     /// Its time.
     pub time_ms: u64,

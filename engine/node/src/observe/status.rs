@@ -251,12 +251,24 @@ fn write_status(out: &mut String, directory: &Directory, table: &Table) -> std::
     Ok(())
 }
 
-/// Writes the field `table`, once groups have split or merged.
+/// Writes the field `table` once groups have split or merged, and the `first_keys` of a growing map.
 fn write_table(out: &mut String, table: &Table) -> std::fmt::Result {
     if table.version == 0 {
         return Ok(());
     }
-    write!(out, ",\"table\":{{\"version\":{},\"move\":", table.version)?;
+    if table.bounds.is_some() {
+        out.push_str(",\"first_keys\":{");
+        for (place, (group, first)) in table.key_ranges().enumerate() {
+            write!(out, "{}\"{group}\":", if place > 0 { "," } else { "" })?;
+            write_text(out, Some(&crate::members::key_text(first)))?;
+        }
+        out.push('}');
+    }
+    write!(out, ",\"table\":{{\"version\":{},", table.version)?;
+    if table.bounds.is_some() {
+        write!(out, "\"last_range\":{},", table.last_group())?;
+    }
+    out.push_str("\"move\":");
     let Some(MoveOrder { from, to, slots }) = &table.order else { return out.write_str("null}") };
     let (all, left) = (slots.len(), table.left_to_move().len());
     write!(out, "{{\"from\":{from},\"to\":{to},\"slots\":{all},\"slots_left\":{left}}}}}")

@@ -12,14 +12,14 @@ use raft::{GroupId, Index};
 use snapshot::Manifest;
 use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
-use crate::backup::catalog::{self, Catalog};
+use crate::backup::catalog::{self, Catalog, MapRanges};
 use crate::backup::{
     BackupError, SLOTS_HAVE_MOVED, create_dir, create_file, disk_failed, pause_after, prepare, setup, sync,
     verify_file,
 };
 use crate::data_dir::ClusterId;
 use crate::directory::Directory;
-use crate::members::{Ask, Members};
+use crate::members::{Ask, Members, Table, key_text};
 use crate::observe::status::EngineStatus;
 use crate::request::Kind;
 use crate::request::calls::Call;
@@ -46,6 +46,7 @@ impl Backup<'_> {
         let (began, directory) = (SystemTime::now(), self.directory);
         prepare(out)?;
         let (table, moment, mut copied) = (directory.table(), self.moment()?, Vec::new());
+        let map = self.ranges_of(&table, &moment)?;
         for GroupMoment { range, index } in &moment {
             let manifest = self.frozen(range.group, *index)?;
             copied.push((self.copy(&manifest, range, out)?, manifest));
@@ -76,9 +77,25 @@ impl Backup<'_> {
             setup::write(out, &directory.access.valid().setup.encode())?;
         }
         let catalog = Catalog::new(cluster.to_string(), machine, began, groups);
-        Catalog { has_moved_slots: directory.table().version > 0, ..catalog }
+        Catalog { has_moved_slots: directory.table().version > 0, map, ..catalog }
             .write(out)
             .map_err(disk_failed(out))
+    }
+
+    /// The ranges of a growing map at a moment. `before` is the table from before that.
+    fn ranges_of(&self, before: &Table, moment: &[GroupMoment]) -> Result<Option<MapRanges>, BackupError> {
+        let table = self.directory.table();
+        let Some(bounds) = &table.bounds else { return Ok(None) };
+        let saved = match moment {
+            [] if before.has_grown() => {
+                return Err(BackupError::Unavailable("the ranges were not saved at one moment".to_owned()));
+            }
+            [] => Vec::from_iter(before.ranges.by_id()),
+            _ => moment.iter().map(|own| own.range.clone()).collect(),
+        };
+        let last = if moment.is_empty() { before } else { &table }.last_group();
+        let ranges = MapRanges::of(&saved, last.0, |group| bounds.get(&group).map(|first| key_text(first)));
+        ranges.map(Some).ok_or_else(|| BackupError::Unavailable(SLOTS_HAVE_MOVED.to_owned()))
     }
 
     /// Repeats a step until it gives something.

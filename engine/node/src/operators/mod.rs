@@ -14,7 +14,10 @@ use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 use crate::base::level::{CANCELLING, Level, PASSWORDS, PLACING, SKIP, SLOT_MOVES};
 use crate::base::placement::Placement;
 use crate::compat::peer_list::parse_member;
-use crate::members::{Ask, Command, PasswordChange, PlacingChange, REPLICAS, ReplicaMove, TableChange};
+use crate::directory::Directory;
+use crate::members::{
+    Ask, BOUNDARY_BYTES_MAX, Command, PasswordChange, PlacingChange, REPLICAS, ReplicaMove, TableChange,
+};
 use crate::request::Kind;
 use crate::request::control::Control;
 pub use words::files_in_words;
@@ -81,6 +84,23 @@ impl Operation {
             }
         };
         Ok(Operation::Ask(GroupId(0), Kind::Write, Command::Table(change).encode(), verdict_in_words))
+    }
+
+    /// The same for a growing map, which also takes `SPLIT KEY key`. A split at a slot divides the bytes as it does the slots.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn change_ranges(args: &[&[u8]], directory: &Directory) -> Result<Operation, String> {
+        match *args {
+            [verb, what, key] if verb.eq_ignore_ascii_case(b"split") && what.eq_ignore_ascii_case(b"key") => {
+                if !(1..=BOUNDARY_BYTES_MAX).contains(&key.len()) {
+                    return Err(format!("ERR the first key of a range has 1 to {BOUNDARY_BYTES_MAX} bytes"));
+                }
+                let split = TableChange::SplitAtKey { key: key.to_vec(), shards: directory.placement.shards };
+                Ok(Operation::Ask(GroupId(0), Kind::Write, Command::Table(split).encode(), verdict_in_words))
+            }
+            _ => Operation::change_groups(args, directory.placement, directory.level()),
+        }
     }
 
     /// Parses the argument of RINGRAFT BALANCE: `ON`, `OFF`, `STATUS` or `HOLD`.

@@ -1,10 +1,14 @@
 //! A program's [`Machine`] as the [application](crate::app) of a replica: its [`Runner`] over the store.
 
+mod boundaries;
+mod export;
+mod moving;
+mod participating;
 mod snapshots;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,21 +17,29 @@ use machine::call::changes::News;
 use machine::call::reading::{front, split};
 use machine::call::{put_sized, request, take, take_sized};
 use machine::run::{Effect, Halt, Runner, Versions};
-use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk};
+use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk, Writes};
+use net::steps::{STEP, Step};
 use raft::EntryId;
 use smallvec::SmallVec;
 use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Store};
 
+use self::boundaries::Samples;
+use self::export::Export;
+pub use self::participating::{Chores, Prepared, claim_of};
 use self::snapshots::Offers;
 use crate::app::{
-    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Matter, Pass, Ran, ReadSnapshots,
-    SharedVersions, Status, Stored, Verdict,
+    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass, Ran, ReadSnapshots,
+    SharedVersions, Status, Stored, Verdict, traffic::Traffic,
 };
+use crate::moves::steps::Measure;
+use crate::transactions::{Ledger, Participant};
 
 /// The byte in front of each undated value in the store, and of a head that has only the time.
 const VALUE: u8 = 1;
 /// The first byte of a head that has the state of the runner.
 const RUNNER_HEAD: u8 = 2;
+/// That of a head that has the ledger of a range, too.
+const RANGE_HEAD: u8 = 3;
 
 /// The size of the row cache: none, as ranges are read from the files.
 const ROWS_BYTES_MAX: u64 = 0;
@@ -56,6 +68,21 @@ pub struct Ordered<M> {
     offers: Option<Offers>,
     /// Why the last entry was not applied.
     refusal: Option<String>,
+    /// `None`: the group is no range of a growing map. The runner has the rest of a range's state.
+    range: Option<Box<Range>>,
+    samples: Samples,
+}
+
+/// What a range of a growing map has for transactions and moves. Only the ledger is replicated.
+#[derive(Default)]
+struct Range {
+    ledger: Ledger,
+    participant: RefCell<Participant>,
+    export: RefCell<Option<Export>>,
+    /// An entry has left [work for other ranges](Machine::CHORES) since the last events.
+    has_chores: bool,
+    /// The step that is being applied.
+    entry: EntryId,
 }
 
 /// A store without the bytes in front of its values, and the steps that the present call has taken.
@@ -110,7 +137,16 @@ impl<M: Machine> From<M> for Ordered<M> {
     fn from(machine: M) -> Ordered<M> {
         let (store, news) =
             (Values(Store::new(ROWS_BYTES_MAX), Cell::new(0)), News { has_gap: true, entries: Vec::new() });
-        Ordered { runner: Runner::new(machine), store, versions: None, news, offers: None, refusal: None }
+        Ordered {
+            runner: Runner::new(machine),
+            store,
+            versions: None,
+            news,
+            offers: None,
+            refusal: None,
+            range: None,
+            samples: Samples::default(),
+        }
     }
 }
 
@@ -120,16 +156,19 @@ impl<M: Machine> std::fmt::Debug for Ordered<M> {
     }
 }
 
-/// The time, the state of the runner, and the range tombstones.
-fn decode_head(mut head: &[u8]) -> Result<(u64, &[u8], RangeTombstones), RestoreError> {
+/// The time, the state of the runner, the ledger of a range, and the range tombstones.
+type HeadParts<'h> = (u64, &'h [u8], Option<Ledger>, RangeTombstones);
+
+fn decode_head(mut head: &[u8]) -> Result<HeadParts<'_>, RestoreError> {
     let mut decode = || {
         let (kind, unix_ms) = (take(&mut head)?, u64::from_le_bytes(take(&mut head)?));
-        let saved = if kind == [RUNNER_HEAD] {
+        let saved = if matches!(kind, [RUNNER_HEAD | RANGE_HEAD]) {
             take_sized(&mut head)?
         } else {
             (kind == [VALUE]).then_some(&[][..])?
         };
-        Some((unix_ms, saved, RangeTombstones::decode(head)?))
+        let ledger = if kind == [RANGE_HEAD] { Some(Ledger::decode(take_sized(&mut head)?)?) } else { None };
+        Some((unix_ms, saved, ledger, RangeTombstones::decode(head)?))
     };
     decode().ok_or_else(|| RestoreError::new("the map's head is of an unknown form"))
 }
@@ -148,15 +187,84 @@ impl<M: Machine> Ordered<M> {
 
     /// Runs an entry, and finds how the store deletes its ranges. Nothing changes.
     fn run<'b>(&self, id: EntryId, command: &'b [u8]) -> Result<(Effect<'b>, Changes), Halt> {
-        let (effect, mut cleared) =
-            (self.runner.run(self.keys(), id, command, self.versions())?, Changes::default());
-        for (start, end) in &effect.writes.cleared {
+        self.run_as((id, None), command)
+    }
+
+    /// The same for a command that may have a revision in common with other ranges.
+    fn run_as<'b>(
+        &self,
+        id: (EntryId, Option<u64>),
+        command: &'b [u8],
+    ) -> Result<(Effect<'b>, Changes), Halt> {
+        let effect = self.runner.run_as(self.keys(), id, command, self.versions())?;
+        let cleared = self.deleted_ranges(&effect.writes)?;
+        Ok((effect, cleared))
+    }
+
+    #[inline]
+    fn deleted_ranges(&self, writes: &Writes) -> Result<Changes, NotYet> {
+        let mut cleared = Changes::default();
+        for (start, end) in &writes.cleared {
             let ends =
                 (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
             cleared.delete_range(&self.store.0, ends)?;
         }
-        Ok((effect, cleared))
+        Ok(cleared)
     }
+
+    /// Takes the read snapshots that cannot wait for the next change.
+    #[inline]
+    fn before_change(&mut self) {
+        if let Some(offers) = &mut self.offers {
+            offers.before_entry(&mut self.store.0, &self.runner);
+        }
+    }
+
+    /// Makes the changes of an entry that has run.
+    #[inline]
+    fn make(&mut self, id: EntryId, (mut effect, cleared): (Effect<'_>, Changes)) {
+        self.before_change();
+        self.sample_changes(&effect);
+        if self.range.is_some() {
+            self.note_for_range(&effect);
+        }
+        cleared.commit(&mut self.store.0, id.index);
+        for (key, value) in std::mem::take(&mut effect.writes.keys) {
+            self.store.write(&key, &[VALUE], value.as_deref());
+        }
+        let revision = effect.revision();
+        let front = front(revision);
+        effect.dated().for_each(|(key, value)| self.store.write(key, &front[..front[0].into()], value));
+        if let Some(name) = effect.dropped_timer {
+            tracing::warn!(timer = %name.escape_ascii(), entry = %id, "drops a timer of a skipped entry, as it panics");
+        }
+        let changes = self.runner.commit_whole(effect);
+        if self.versions.is_some() && !changes.is_empty() {
+            self.news.entries.push((revision, changes));
+        }
+    }
+
+    /// Appends the answer to a query that is no step, unless blocks are missing.
+    fn answer(&self, query: &[u8], reply: &mut Vec<u8>) {
+        if let Some(offers) = &self.offers
+            && let Some(query) = request::as_snapshot::<M>(query)
+        {
+            return offers.answer(&self.store.0, self.runner.revisions(), query, reply);
+        }
+        // A missing block has been requested: the engine drops this answer, and asks again.
+        let _not_yet = self.runner.query(self.keys(), query, self.versions(), reply);
+    }
+}
+
+/// Whether some bytes have the form of a stored value.
+fn is_value(stored: &[u8]) -> bool {
+    matches!(stored, [front @ VALUE..=9, ..] if usize::from(*front) <= stored.len())
+}
+
+/// The step of a transaction or a move in a request. Only a map takes such.
+#[inline]
+fn step_in<M: Machine>(request: &[u8]) -> Option<Step<'_>> {
+    (M::IS_DATED && request.first() == Some(&STEP)).then(|| Step::decode(request)).flatten()
 }
 
 impl<M: Machine> App for Ordered<M> {
@@ -175,7 +283,14 @@ impl<M: Machine> App for Ordered<M> {
         self.refusal.clone().or_else(|| self.runner.objection(self.versions()))
     }
 
+    fn locks(&self) -> Option<&dyn Locks> {
+        self.range.as_ref().map(|_| self as _)
+    }
+
     fn prepare(&self, command: &[u8], intake: Intake) -> Verdict {
+        if let Some(step) = step_in::<M>(command) {
+            return Verdict::plain(intake, || step.is_write(), || step.only_removes());
+        }
         let is_own = runtime::mutant!("machine.checked_as_own_version");
         let check =
             || self.runner.check(command, if is_own { Versions::only(M::VERSION) } else { self.versions() });
@@ -226,6 +341,9 @@ impl<M: Machine> App for Ordered<M> {
         if !pass.in_task {
             return Ran::NeedsTask; // only the machine knows how long it takes
         }
+        if let Some(step) = step_in::<M>(command) {
+            return self.apply_step(id, &step, pass, reply);
+        }
         let mut restamped = runtime::mutant!("machine.read_as_own_version").then(|| command.to_vec());
         restamped.iter_mut().for_each(|command| _ = request::stamp(command, 0, M::VERSION));
         let command = restamped.as_deref().unwrap_or(command);
@@ -234,7 +352,7 @@ impl<M: Machine> App for Ordered<M> {
         if !pass.has_blocks(|| ran = self.run(id, command).ok()) {
             return Ran::NeedsBlocks;
         }
-        let (mut effect, cleared) = match ran.map_or_else(|| self.run(id, command), Ok) {
+        let ran = match ran.map_or_else(|| self.run(id, command), Ok) {
             Ok(ran) => ran,
             Err(Halt::NotYet(_)) => panic!("all that a command reads is in memory by now, or is waited for"),
             Err(halt) => {
@@ -242,23 +360,8 @@ impl<M: Machine> App for Ordered<M> {
                 return Ran::Unknown;
             }
         };
-        if let Some(offers) = &mut self.offers {
-            offers.before_entry(&mut self.store.0, *self.runner.revisions().end());
-        }
-        cleared.commit(&mut self.store.0, id.index);
-        for (key, value) in std::mem::take(&mut effect.writes.keys) {
-            self.store.write(&key, &[VALUE], value.as_deref());
-        }
-        let front = front(id.index.0);
-        effect.dated().for_each(|(key, value)| self.store.write(key, &front[..front[0].into()], value));
-        if let Some(name) = effect.dropped_timer {
-            tracing::warn!(timer = %name.escape_ascii(), entry = %id, "drops a timer of a skipped entry, as it panics");
-        }
-        reply.extend_from_slice(&effect.reply);
-        let changes = self.runner.commit_whole(effect);
-        if self.versions.is_some() && !changes.is_empty() {
-            self.news.entries.push((id.index.0, changes));
-        }
+        reply.extend_from_slice(&ran.0.reply);
+        self.make(id, ran);
         Ran::Done
     }
 
@@ -270,14 +373,12 @@ impl<M: Machine> App for Ordered<M> {
         if !in_task {
             return Ran::NeedsTask;
         }
-        if let Some(offers) = &self.offers
-            && let Some(query) = request::as_snapshot::<M>(query)
-        {
-            offers.answer(&self.store.0, self.runner.revisions(), query, reply);
-            return Ran::Done;
+        if let Some(step) = step_in::<M>(query) {
+            self.answer_step(&step, reply);
+        } else {
+            self.sample_query(query);
+            self.answer(query, reply);
         }
-        // A missing block has been requested: the engine drops this answer, and asks again.
-        let _not_yet = self.runner.query(self.keys(), query, self.versions(), reply);
         Ran::Done
     }
 
@@ -285,16 +386,33 @@ impl<M: Machine> App for Ordered<M> {
         if let Some(counts) = counts.filter(|_| !runtime::mutant!("machine.difference_unnamed")) {
             counts.differs_at = self.runner.differs_at().map(raft::Index);
         }
-        Status { due_ms: self.runner.due_ms(self.versions()), ..Status::NONE }
+        let has_locks = M::IS_DATED.then_some(self.range.is_some());
+        Status { due_ms: self.runner.due_ms(self.versions()), has_locks, ..Status::NONE }
+    }
+
+    fn take_traffic(&self) -> Traffic {
+        self.samples.take_traffic()
+    }
+
+    fn range_bytes(&self) -> u64 {
+        self.own_bytes()
+    }
+
+    fn has_boundary(&self) -> bool {
+        self.boundary(Measure::Size, 0).is_some()
     }
 
     fn take_events(&mut self) -> Option<Events> {
         if let Some(offers) = &mut self.offers {
-            offers.end_turn(&mut self.store.0, *self.runner.revisions().end());
+            offers.end_turn(&mut self.store.0, &self.runner);
         }
         self.news.has_gap &= !runtime::mutant!("machine.gap_untold");
         let has_news = self.versions.is_some() && (self.news.has_gap || !self.news.entries.is_empty());
-        has_news.then(|| Box::new(std::mem::take(&mut self.news)) as Events)
+        let news = has_news.then(|| std::mem::take(&mut self.news));
+        match self.range.as_deref_mut().and_then(Range::take_chores) {
+            Some(chores) => Some(Box::new((news.unwrap_or_default(), chores))),
+            None => news.map(|news| Box::new(news) as Events),
+        }
     }
 }
 
@@ -303,8 +421,7 @@ impl<M: Machine> Stored for Ordered<M> {
     const HAS_VERSIONS: bool = true;
     const CHECK: CheckEntry = |key, value| match (key, value) {
         (HEAD_KEY, head) => decode_head(head).map(|_| ()),
-        (_, [front @ VALUE..=9, ..]) if usize::from(*front) <= value.len() => Ok(()),
-        (_, value) if snapshot::is_deleted(value) => Ok(()),
+        (_, value) if is_value(value) || snapshot::is_deleted(value) => Ok(()),
         _ => Err(RestoreError::new("a value of the map begins with its revision")),
     };
 
@@ -315,16 +432,21 @@ impl<M: Machine> Stored for Ordered<M> {
             head[0] = RUNNER_HEAD;
             put_sized(&mut head, &saved);
         }
+        if let Some(range) = &self.range {
+            head[0] = RANGE_HEAD;
+            put_sized(&mut head, &range.ledger.encode());
+        }
         self.store.0.range_tombstones().encode(&mut head);
         head
     }
 
     fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {
         let Head::InFiles(head) = head else { return Err(RestoreError::new("the map's head is missing")) };
-        let (unix_ms, saved, tombstones) = decode_head(head)?;
+        let (unix_ms, saved, ledger, tombstones) = decode_head(head)?;
         self.runner
             .restore(unix_ms, saved)
             .map_err(|cause| RestoreError::new(format!("the map's head: {cause}")))?;
+        self.range = ledger.map(|ledger| Box::new(Range { ledger, has_chores: true, ..Range::default() }));
         Ok(tombstones)
     }
 }

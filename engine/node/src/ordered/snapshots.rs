@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use machine::Machine;
 use machine::call::reading::{Disk, Hold, SnapshotQuery, Unread, floor_of};
 use machine::call::reply;
 use machine::format::Format::Named;
+use machine::run::Runner;
 use snapshot::{Layers, Store};
 
 use crate::app::{OnShard, ReadSnapshots};
@@ -19,6 +21,11 @@ pub(super) struct Offers {
     count: Cell<u64>,
 }
 
+/// Whether a caller in this process can take the replica for the whole map.
+fn has_all_keys(runner: &Runner<impl Machine>) -> bool {
+    runner.growth().is_none_or(|growth| growth.changed_at == 0)
+}
+
 impl Offers {
     pub(super) fn new(shared: Arc<ReadSnapshots>) -> Offers {
         Offers { shared, promised: RefCell::default(), count: Cell::new(0) }
@@ -26,19 +33,20 @@ impl Offers {
 
     /// Takes the snapshots that cannot wait for the next entry.
     #[inline]
-    pub(super) fn before_entry(&mut self, store: &mut Store, revision: u64) {
+    pub(super) fn before_entry(&mut self, store: &mut Store, runner: &Runner<impl Machine>) {
+        let revision = *runner.revisions().end();
         if !self.promised.get_mut().is_empty() {
             self.shared.hold(store, revision, self.promised.take());
         }
-        if self.shared.is_awaited(revision) {
+        if self.shared.is_awaited(revision) && has_all_keys(runner) {
             self.shared.offer(store, revision);
         }
     }
 
-    pub(super) fn end_turn(&mut self, store: &mut Store, revision: u64) {
-        self.before_entry(store, revision);
-        if self.shared.is_demanded() {
-            self.shared.offer(store, revision);
+    pub(super) fn end_turn(&mut self, store: &mut Store, runner: &Runner<impl Machine>) {
+        self.before_entry(store, runner);
+        if self.shared.is_demanded() && has_all_keys(runner) {
+            self.shared.offer(store, *runner.revisions().end());
         }
     }
 

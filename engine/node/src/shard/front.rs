@@ -262,6 +262,11 @@ impl Host<'_> {
         self.turn.answers.push(to, Outcome::Done, |out| out.extend_from_slice(bytes));
     }
 
+    /// Has a request or a question fail at the end of the turn.
+    pub fn fail(&mut self, to: ReplyTo, outcome: Outcome) {
+        self.turn.answers.fail(to, outcome);
+    }
+
     /// The other shards of this node, once they run.
     pub fn other_shards(&self) -> impl Iterator<Item = u16> + use<> {
         self.turn.mesh.others(self.turn.shard)

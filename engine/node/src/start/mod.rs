@@ -88,7 +88,7 @@ impl Prepared {
             let mut app = apps(group);
             if let Some(snapshots) = directory.machine.snapshots(group) {
                 app.share_versions(&directory.machine.versions);
-                app.share_snapshots(snapshots);
+                app.share_snapshots(&snapshots);
             }
             app
         });

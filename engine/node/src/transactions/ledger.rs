@@ -150,7 +150,7 @@ impl Ledger {
     }
 
     /// All such transactions.
-    pub(super) fn prepared(&self) -> impl Iterator<Item = (&TransactionId, &Record)> {
+    pub(crate) fn prepared(&self) -> impl Iterator<Item = (&TransactionId, &Record)> {
         self.records.iter().filter(|(_, record)| record.state == State::Prepared)
     }
 

@@ -24,12 +24,14 @@
 //! | `participant.rs` | what a leader does with each step, and with a request that meets a lock |
 //! | `locks.rs`, `parked.rs` | its locks, and the requests that wait for them |
 //! | `ledger.rs` | the transactions in a group's replicated state |
+//! | `moment.rs` | the moment of a backup |
 
 pub mod commit;
 mod coordinator;
 pub mod ledger;
 mod link;
 mod locks;
+pub mod moment;
 mod parked;
 mod participant;
 mod running;

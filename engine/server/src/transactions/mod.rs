@@ -6,13 +6,11 @@
 //! | `attempts.rs` | from requests to replies, and what follows an attempt that fails |
 //! | `passes.rs` | the passes of an attempt, and its fetches |
 //! | `ranking.rs` | the order of published messages |
-//! | `moment.rs` | the moment of a backup |
 //! | `cargo.rs` | what Redis adds to a [slot move](node::moves) |
 
 mod attempts;
 mod cargo;
 mod item;
-mod moment;
 pub(crate) mod passes;
 mod ranking;
 
@@ -31,7 +29,7 @@ pub(crate) use cargo::Keys;
 pub(crate) use item::{Company, Item};
 use node::request::files::{ClientId, FilesRequest};
 use node::request::{Outcome, ReplyTo, Ticket};
-use node::transactions::Link;
+use node::transactions::{Link, moment};
 
 /// What the shard is to do for its transactions, once it has sent their steps.
 pub(crate) enum Output {
@@ -135,6 +133,9 @@ impl Carrier {
 
     /// Has all groups of this node saved at one moment, and their files kept for a client.
     pub(crate) async fn take_moment(self, client: ClientId, to: ReplyTo) {
-        moment::take(&self, client, to).await
+        let to_store = &|request| self.shard.put(Output::Store(request));
+        let lone_read = Some(redis::Command::Get { key: b"" }.to_vec());
+        let reply = moment::take(&moment::Taker { link: &self.link, client, to_store, lone_read }).await;
+        self.shard.put(Output::Reply(to, reply));
     }
 }

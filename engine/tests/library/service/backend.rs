@@ -9,7 +9,7 @@ use ringraft::{Database, Engine, LocalCluster, Map, MapError, MetricValue, Reade
 use super::versions::{released, upgrade};
 use super::{PATIENCE, addresses, assert_says, checkpoint, make_leader, node, ready, until};
 
-const ACCOUNTS: Table<u16, i64> = Table::new("accounts");
+pub(super) const ACCOUNTS: Table<u16, i64> = Table::new("accounts");
 
 fn metric(engine: &Engine, name: &str) -> u64 {
     match engine
@@ -36,7 +36,7 @@ fn noise(keys: u64) -> impl Iterator<Item = (Vec<u8>, [u8; 8])> {
     })
 }
 
-async fn transfer(map: &Map, from: u16, to: u16) -> Result<(), MapError> {
+pub(super) async fn transfer(map: &Map, from: u16, to: u16) -> Result<(), MapError> {
     map.transact(async |tx| {
         let accounts = tx.table(ACCOUNTS);
         accounts.put(&from, &(accounts.get(&from).await?.unwrap_or(0) - 1));
@@ -46,7 +46,7 @@ async fn transfer(map: &Map, from: u16, to: u16) -> Result<(), MapError> {
     .await
 }
 
-fn balances(reader: &Reader) -> Result<Vec<i64>, MapError> {
+pub(super) fn balances(reader: &Reader) -> Result<Vec<i64>, MapError> {
     reader.table(ACCOUNTS).range(..).into_iter().map(|row| Ok(row?.1)).collect()
 }
 

@@ -277,6 +277,12 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         offset(to).saturating_sub(offset(Some(from)))
     }
 
+    /// The first keys of at most `count` blocks, evenly spaced; none while the index is not resident.
+    pub(crate) fn first_keys(&self, count: usize) -> Vec<&[u8]> {
+        let Ok(index) = self.index_by(Access::Resident) else { return Vec::new() };
+        (0..index.len()).step_by(index.len().div_ceil(count).max(1)).map(|number| index.key(number)).collect()
+    }
+
     /// Block `number`, whose place this is, was loaded and verified.
     pub(crate) fn set_resident(&self, number: usize, place: &BlockPlace, block: Decompressed) {
         self.blocks.set(number, charge_of(&place.entry), block);

@@ -130,6 +130,20 @@ impl Memtable {
         }
     }
 
+    /// The keys of about `count` items, each with the bytes that it stands for. Tombstones stand for nothing.
+    pub(super) fn sample(&self, count: usize) -> impl Iterator<Item = (&[u8], u64)> {
+        let stride = self.len.div_ceil(count).max(1);
+        self.partitions.iter().flat_map(|partition| &partition.segments).flat_map(move |segment| {
+            let (mut slot, each) = (0, segment.len().div_ceil(stride).max(1));
+            let next = move |_| segment.next_unsorted(&mut slot).inspect(|_| slot += stride - 1);
+            let items = (0..each).map_while(next);
+            items.filter_map(move |item| {
+                let bytes = (item.key().len() + item.value()?.len()) as u64 + SAVED_ITEM_BYTES;
+                Some((item.key(), bytes * segment.len() as u64 / each as u64))
+            })
+        })
+    }
+
     /// About how much memory the items take.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes

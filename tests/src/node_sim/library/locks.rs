@@ -13,7 +13,7 @@ use crate::core_sim::trace::Trace;
 use crate::core_sim::violation::require;
 
 /// Its one row has the count, and the token of the holder that wrote it.
-const COUNT: Table<u8, (u64, u64)> = Table::new("count");
+pub(super) const COUNT: Table<u8, (u64, u64)> = Table::new("count");
 const LEASE: Duration = Duration::from_secs(1);
 const MAP: Program = program::<MapMachine>;
 
@@ -34,7 +34,7 @@ struct Observed {
 }
 
 #[derive(Clone, Default)]
-struct Observer(Arc<Mutex<Observed>>);
+pub(super) struct Observer(Arc<Mutex<Observed>>);
 
 impl Observer {
     fn get(&self) -> MutexGuard<'_, Observed> {
@@ -83,7 +83,16 @@ impl Observer {
         }
     }
 
-    fn begin(&self, programs: &mut Programs, machine: usize) {
+    /// Ends the counting, and waits until all watchers have seen the last count.
+    pub(super) fn end(&self, programs: &mut Programs) {
+        self.get().is_over = true;
+        programs.find("the watchers", |_| {
+            let observed = self.get();
+            observed.watched.iter().all(|(_, row)| row.0 >= observed.count.max(1)).then_some(())
+        });
+    }
+
+    pub(super) fn begin(&self, programs: &mut Programs, machine: usize) {
         let (own, map, tasks) =
             (self.clone(), Map::new(programs.group(machine)), programs.tasks[machine].clone());
         self.get().holders[machine] = Weak::new();
@@ -131,10 +140,6 @@ pub fn holders_never_overlap(mut random: Rng, trace: Trace) {
         [0, 1].into_iter().all(|machine| programs.script.log(machine).0 > missed).then_some(())
     });
     programs.script.heal();
-    observer.get().is_over = true;
-    programs.find("the watchers", |_| {
-        let observed = observer.get();
-        observed.watched.iter().all(|(_, row)| row.0 >= observed.count).then_some(())
-    });
+    observer.end(&mut programs);
     programs.end();
 }

@@ -26,11 +26,11 @@ const SHEET: Table<(u64, u16), u64> = Table::new("sheet");
 const SHEET_ROWS: u16 = 1100;
 
 #[derive(Default)]
-struct Observed {
-    history: Vec<Transaction>,
+pub(super) struct Observed {
+    pub(super) history: Vec<Transaction>,
     /// Counts the begins and ends of transactions.
     clock: u64,
-    is_over: bool,
+    pub(super) is_over: bool,
 }
 
 /// One task of a program.
@@ -136,12 +136,33 @@ impl Caller {
         Ok(())
     }
 
+    /// Each run of a closure sees a sum of 0, and so does a page.
+    async fn add_up(&self, random: &mut Rng) -> Result<(), MapError> {
+        let first = random.u8(..4);
+        let work = async |tx: &ringraft::Transaction| {
+            let mut sum = 0;
+            for account in (first..first + 4).map(|number| number % 4) {
+                sum += tx.table(ACCOUNTS).get(&account).await?.unwrap_or(0);
+            }
+            Ok(sum)
+        };
+        let sum = match random.bool() {
+            true => self.map.transact(work).await?,
+            false => {
+                self.map.table(ACCOUNTS).page(.., 9).await?.into_iter().map(|(_, balance)| balance).sum()
+            }
+        };
+        require!(sum == 0, CHECK, "the accounts have the sum {sum}");
+        Ok(())
+    }
+
     async fn run(self, mut random: Rng) {
         while !self.observed().is_over {
             let result = match random.u16(..300) {
                 0 => self.replace_sheet().await,
                 1..20 => self.audit(&mut random).await,
-                20..160 => self.transfer(&mut random).await,
+                20..40 => self.add_up(&mut random).await,
+                40..170 => self.transfer(&mut random).await,
                 _ => self.use_lists(&mut random).await,
             };
             if let Err(error) = result {
@@ -167,13 +188,30 @@ fn callers(programs: &mut Programs, machine: usize, observed: &Arc<Mutex<Observe
     })
 }
 
+/// Starts the callers of a machine's program.
+pub(super) fn begin_callers(
+    programs: &mut Programs,
+    machine: usize,
+    observed: &Arc<Mutex<Observed>>,
+    random: &mut Rng,
+) {
+    callers(programs, machine, observed)
+        .into_iter()
+        .for_each(|caller| caller.tasks.clone().spawn(caller.run(random.fork())));
+}
+
+/// Keys that divide the tables, a list, and the sheet.
+pub(super) fn boundaries() -> Vec<Vec<u8>> {
+    let lists = (0..5).flat_map(|list| [0, 3].map(|place| LISTS.encode_key(&(list, place, 0))));
+    let sheets = (0..4).map(|step| SHEET.encode_key(&(step * 1500, 0)));
+    lists.chain(sheets).chain((0..4).map(|account| ACCOUNTS.encode_key(&account))).collect()
+}
+
 /// Transactions are strictly serializable, and snapshots stay whole, also one whose replica installs another node's state.
 pub fn transactions_are_serializable(mut random: Rng, trace: Trace) {
     let (mut programs, observed) = (Programs::begin(&mut random, trace, MAP), Arc::default());
     let begin = |programs: &mut Programs, machine, random: &mut Rng| {
-        callers(programs, machine, &observed)
-            .into_iter()
-            .for_each(|caller| caller.tasks.clone().spawn(caller.run(random.fork())));
+        begin_callers(programs, machine, &observed, random)
     };
     (0..NODES).for_each(|machine| begin(&mut programs, machine, &mut random));
     for _ in 0..8 {

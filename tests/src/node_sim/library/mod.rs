@@ -1,6 +1,7 @@
 //! Scripts for programs that embed their nodes. Each machine runs a program of its own, which calls the library's real handles.
 
 pub mod cold_keys;
+pub mod growing;
 pub mod locks;
 pub mod map_transactions;
 pub mod updates;
@@ -33,6 +34,8 @@ fn program<M: ringraft::Machine + Default>(builder: Builder) -> (Builder, Factor
 struct Programs {
     script: Script,
     tasks: [Tasks; NODES],
+    /// `Some`: their map grows.
+    regrouper: Option<growing::Regrouper>,
 }
 
 impl Programs {
@@ -43,20 +46,26 @@ impl Programs {
     fn of(mut script: Script) -> Programs {
         script
             .wait("the newest level", |script| (0..NODES).all(|at| script.level(at) == Some(Level::NEWEST)));
-        let mut programs = Programs { script, tasks: std::array::from_fn(|_| Tasks::simulated()) };
+        let mut programs =
+            Programs { script, tasks: std::array::from_fn(|_| Tasks::simulated()), regrouper: None };
         programs.step();
         programs
     }
 
     fn step(&mut self) {
         self.script.pass(STEP_US);
+        let order = self.regrouper.as_mut().and_then(|regrouper| regrouper.next(&self.script));
         let world = &mut self.script.world;
         for (machine, tasks) in self.tasks.iter().enumerate() {
             let here = &mut world.machines[machine];
             if here.is_awake(world.now_us) && here.listens() {
                 let now = here.clock.read(world.now_us);
                 tasks.run(Duration::from_micros(world.now_us));
-                here.running().into_iter().for_each(|node| node.take_calls(now));
+                if let Some(node) = here.running() {
+                    let own = order.iter().filter(|(at, _)| *at == machine);
+                    own.for_each(|(_, change)| ringraft::simulation::regroup(node, change.clone()));
+                    node.take_calls(now);
+                }
                 world.wake_all(machine);
             }
         }
@@ -120,8 +129,12 @@ impl Programs {
     fn end(mut self) {
         self.pass(3_000_000);
         for machine in 0..NODES {
-            let faults = self.status(machine).map(|status| (status.differs_at, status.stopped));
-            self.script.claim(faults == Some((None, None)), &format!("machine {machine} has {faults:?}"));
+            let all =
+                self.script.world.machines[machine].running().map(|node| EngineStatus::of(node.directory()));
+            let mut ranges = all.iter().flat_map(|status| &status.groups);
+            let faulty = ranges.find(|own| own.differs_at.is_some() || own.stopped.is_some());
+            self.script
+                .claim(all.is_some() && faulty.is_none(), &format!("machine {machine} has {faulty:?}"));
         }
         self.script.end();
     }

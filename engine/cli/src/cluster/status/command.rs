@@ -60,8 +60,7 @@ pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<()
         }
         Some(Question::MayStop(_)) => {}
         _ => {
-            let slot_move =
-                report.table.and_then(|table| table.slot_move).map(|slot_move| slot_move.to_string());
+            let slot_move = report.table.and_then(|table| table.move_text());
             let notes = report
                 .machine
                 .iter()
@@ -72,6 +71,7 @@ pub(crate) fn answer(args: &StatusArgs, question: Option<Question>) -> Result<()
                 .chain(report.placing.iter().flat_map(super::PlacingStatus::lines));
             output::print(show::tables(
                 &report.status,
+                &report.first_keys,
                 notes.reduce(|one, next| format!("{one}\n{next}")).as_deref(),
             ))?
         }

@@ -14,7 +14,7 @@ pub use command::{StatusArgs, fetch, run, wait_for_leaders};
 pub(crate) use command::{answer, layout, machine, placing, resolve};
 pub(crate) use placing::PlacingStatus;
 pub(crate) use question::Question;
-pub(crate) use show::{levels, members, slots};
+pub(crate) use show::{levels, members};
 pub(crate) use table::{Layout, SlotMove};
 
 use node::base::level::Level;
@@ -94,6 +94,8 @@ struct Report {
     /// The table of groups, once they have split or merged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     table: Option<table::TableStatus>,
+    #[serde(default, skip_serializing_if = "table::FirstKeys::is_empty")]
+    first_keys: table::FirstKeys,
     /// The replicas of each node, and the losses that the cluster survives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     placing: Option<PlacingStatus>,
@@ -137,7 +139,7 @@ pub struct SupportStatus {
 pub struct GroupStatus {
     /// The group.
     pub id: u32,
-    /// The hash slots it owns, as inclusive ranges.
+    /// The hash slots it owns, as inclusive ranges. Those of a range of a map only give its place among the others.
     pub slots: Vec<(u16, u16)>,
     /// The node that leads it, as far as the answering node knows.
     pub leader: Option<u16>,

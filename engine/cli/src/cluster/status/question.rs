@@ -175,6 +175,7 @@ mod tests {
                 sick: None,
                 placing: None,
                 table: None,
+                first_keys: Default::default(),
                 machine: None,
                 status: example(&[Some(1)]),
                 behind: None,

@@ -1,11 +1,12 @@
 //! A [`Status`] for people.
 
+use super::table::FirstKeys;
 use super::{FollowerStatus, GroupStatus, Role, Status, TransferStatus};
 use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 
 /// A heading, the members, the groups. `behind` is the sentence about the data that the node lacks.
-pub(super) fn tables(status: &Status, notes: Option<&str>) -> String {
+pub(super) fn tables(status: &Status, keys: &FirstKeys, notes: Option<&str>) -> String {
     let cluster = status.cluster.as_deref().unwrap_or("not formed");
     let Status { node, version, shards, .. } = status;
     let led = status.groups.iter().filter(|group| group.leader.is_some()).count();
@@ -20,7 +21,7 @@ pub(super) fn tables(status: &Status, notes: Option<&str>) -> String {
         transfers(status),
         transactions(status),
         nodes(status),
-        groups(status),
+        groups(status, keys),
     )
 }
 
@@ -122,10 +123,10 @@ fn nodes(status: &Status) -> comfy_table::Table {
     table
 }
 
-fn groups(status: &Status) -> comfy_table::Table {
+fn groups(status: &Status, keys: &FirstKeys) -> comfy_table::Table {
     let mut table = output::table(&[
         "group",
-        "slots",
+        keys.heading(),
         "leader",
         "here",
         "members",
@@ -141,7 +142,7 @@ fn groups(status: &Status) -> comfy_table::Table {
         let is_guest = group.role == Role::Other && !group.config.voters.contains(&status.node);
         table.add_row([
             group.id.to_string(),
-            slots(group),
+            keys.owned_by(group),
             leader,
             if is_guest { "guest" } else { role(group.role) }.to_owned(),
             members(group),
@@ -155,12 +156,6 @@ fn groups(status: &Status) -> comfy_table::Table {
     }
     output::align_numbers(&mut table, 6);
     table
-}
-
-/// The ranges of a group: `0-8191`.
-pub(crate) fn slots(group: &GroupStatus) -> String {
-    let ranges = group.slots.iter().map(|(first, last)| format!("{first}-{last}"));
-    ranges.collect::<Vec<_>>().join(" ")
 }
 
 /// Voters, the voters before them while they change, and learners: `1 2 3 -> 1 2 4 +5`.
@@ -210,7 +205,7 @@ mod tests {
     use super::*;
 
     fn tables(status: &Status) -> String {
-        super::tables(status, None)
+        super::tables(status, &FirstKeys::default(), None)
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(super) fn has_lists(dating: Dating) -> bool {
 }
 
 fn is_listed(tx: &Tx<'_>) -> bool {
-    tx.dated.as_ref().is_none_or(|dated| has_lists(dated.dating))
+    tx.growth.is_none() && tx.dated.as_ref().is_none_or(|dated| has_lists(dated.dating))
 }
 
 /// Drops all lists.

@@ -1,6 +1,7 @@
 //! The map's machine, and its queries.
 
 mod changed;
+mod footprints;
 mod reservations;
 mod transactions;
 mod writing;
@@ -9,14 +10,14 @@ use std::ops::Bound;
 
 use machine::call::changes::Past;
 use machine::call::token_floor;
-use machine::{Entry, Key as _, Machine, NotYet, Tx, View};
+use machine::{Entry, Footprint, Key as _, Machine, NotYet, Span, Tx, View};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use self::changed::Place;
 pub(super) use self::reservations::{RESERVATIONS_MAX, RESERVED_MAX, Reservations, spans_of};
-use super::keys::{DATA, own};
-use crate::map::command::{Commit, Pair};
+use super::keys::{DATA, ENDED, own};
+use crate::map::command::{Checked, Commit, Pair};
 
 /// An answer ends with the key that brings it to this size. The handle asks for the rest.
 pub(super) const ANSWER_BYTES: usize = 8 << 20;
@@ -46,6 +47,10 @@ pub enum Question {
     Dated(#[serde(serialize_with = "only_named")] Key),
     /// The reservations of transactions.
     Reservations(#[serde(serialize_with = "only_named")] ()),
+    /// What would become of a range's part of a command, at this time in milliseconds since 1970.
+    Check(Box<Commit>, u64),
+    /// The first leases from this one on that have ended, and may still have keys in some range.
+    Ended(u64),
 }
 
 /// Refuses postcard, which is for clusters whose leaders may be of release 0.2.0.
@@ -74,6 +79,10 @@ pub enum Found {
     Dated(Option<Value>, u64),
     /// To [`Question::Reservations`].
     Reservations(Reservations),
+    /// To [`Question::Check`].
+    Checked(Checked),
+    /// To [`Question::Ended`].
+    Ended(Vec<u64>),
 }
 
 /// Keys with their values, one behind the other in one piece of memory: the lengths of both, 4 bytes each, then both.
@@ -128,6 +137,7 @@ impl Machine for MapMachine {
     const NAME: &'static str = token_floor::MACHINE;
     const WATCHED: Option<&'static [u8]> = Some(&[DATA]);
     const IS_DATED: bool = true;
+    const CHORES: Option<&'static [u8]> = Some(&[ENDED]);
     type Command = Commit;
     type Reply = bool;
     type Query = Question;
@@ -143,13 +153,29 @@ impl Machine for MapMachine {
         commit.needs_dating()
     }
 
+    fn footprint(commit: &Commit) -> Footprint {
+        footprints::of_command(commit)
+    }
+
+    fn footprint_of_query(question: &Question) -> Footprint {
+        footprints::of_query(question)
+    }
+
+    fn stored_spans(keys: &Span) -> Vec<Span> {
+        footprints::stored_spans(keys)
+    }
+
+    fn companion(key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        footprints::tie_beside(key, value)
+    }
+
     /// False: something required does not hold, and nothing has changed.
     fn apply(&self, entry: &Entry, commit: Commit, tx: &mut Tx<'_>) -> Result<bool, NotYet> {
         writing::commit(entry, commit, tx)
     }
 
     fn on_timer(&self, entry: &Entry, lease: &[u8], tx: &mut Tx<'_>) -> Result<(), NotYet> {
-        writing::end_lease(entry, u64::from_key(lease).expect("only leases have timers"), tx)
+        writing::expire(entry, u64::from_key(lease).expect("only leases have timers"), tx)
     }
 
     fn query(&self, question: Question, view: &View<'_>) -> Result<Found, NotYet> {
@@ -174,6 +200,8 @@ impl Machine for MapMachine {
             Question::Changes(prefix, from) => changed::changes(&prefix, from, view),
             Question::LastEntry => changed::last_entry(view).map(Found::LastEntry),
             Question::Reservations(()) => reservations::stored(view).map(Found::Reservations),
+            Question::Check(..) => Ok(Found::Checked(Checked::Fails)),
+            Question::Ended(first) => writing::ended_leases(first, view).map(Found::Ended),
             Question::Dated(key) => {
                 let (value, revision) = (view.get(own(&key)), writing::revision_of(view, &key));
                 Ok(Found::Dated(value?.map(ByteBuf::from), revision?))
@@ -183,10 +211,13 @@ impl Machine for MapMachine {
 
     fn query_dated(&self, question: Question, view: &View<'_>, past: &Past<'_>) -> Result<Found, NotYet> {
         match question {
-            Question::Changes(prefix, from) if !changed::has_lists(past.dating) => {
+            Question::Changes(prefix, from) if past.is_range || !changed::has_lists(past.dating) => {
                 changed::from_history(&prefix, from, view, past)
             }
             Question::LastEntry => Ok(Found::LastEntry(past.dating.last_change)),
+            Question::Check(commit, unix_ms) => {
+                transactions::check(&commit, (past.dating, unix_ms), view).map(Found::Checked)
+            }
             other => self.query(other, view),
         }
     }

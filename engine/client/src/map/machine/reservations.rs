@@ -55,6 +55,41 @@ pub(super) fn release(entry: &Entry, ticket: u64, tx: &mut Tx<'_>) -> Result<(),
     update(entry, tx, |all| drop(all.remove(&ticket)))
 }
 
+fn insert(all: &mut Reservations, entry: &Entry, (ticket, millis): (u64, u64), spans: Vec<Span>) {
+    all.insert(ticket, (entry.unix_ms.saturating_add(millis.min(RESERVED_MAX.as_secs() * 1000)), spans));
+    if all.len() > RESERVATIONS_MAX {
+        all.pop_last();
+    }
+}
+
+/// Reserves the spans that a transaction over several ranges has read in this one.
+pub(super) fn reserve(
+    entry: &Entry,
+    ticket: (u64, u64),
+    spans: Vec<Span>,
+    tx: &mut Tx<'_>,
+) -> Result<(), NotYet> {
+    update(entry, tx, |all| insert(all, entry, ticket, spans))
+}
+
+/// Whether a command would change what an older transaction has reserved.
+fn meets_older(all: &Reservations, commit: &Commit, priority: Priority) -> bool {
+    let mut older = all.range(..priority.ticket().unwrap_or(u64::MAX)).flat_map(|(_, (_, spans))| spans);
+    older.any(|span| commit.writes_in(span)) && !mutant!("map.reservation_ignored")
+}
+
+/// The same at a time, for a query.
+pub(super) fn is_reserved(
+    commit: &Commit,
+    priority: Priority,
+    unix_ms: u64,
+    view: &View<'_>,
+) -> Result<bool, NotYet> {
+    let mut all = stored(view)?;
+    all.retain(|_, (end_ms, _)| unix_ms < *end_ms);
+    Ok(meets_older(&all, commit, priority))
+}
+
 /// Decides on a transaction, of which one read may be `outdated`. `None`: it commits.
 pub(super) fn admit(
     entry: &Entry,
@@ -66,12 +101,9 @@ pub(super) fn admit(
     let ticket = priority.ticket().unwrap_or(u64::MAX);
     update(entry, tx, |all| {
         let own = all.remove(&ticket).map(|(_, spans)| spans);
-        let mut older = all.range(..ticket).flat_map(|(_, (_, spans))| spans);
         let refusal = match &outdated {
             Some(read) => Refusal::Conflict(read.start.clone().into()),
-            None if older.any(|span| commit.writes_in(span)) && !mutant!("map.reservation_ignored") => {
-                Refusal::Reserved
-            }
+            None if meets_older(all, commit, priority) => Refusal::Reserved,
             None => return None,
         };
         if let Priority::Reserving(_, millis) = priority {
@@ -81,13 +113,7 @@ pub(super) fn admit(
                 // It reads other keys each time, as when it takes the first of a queue.
                 Some(_) => vec![span_of(&..)],
             };
-            all.insert(
-                ticket,
-                (entry.unix_ms.saturating_add(millis.min(RESERVED_MAX.as_secs() * 1000)), spans),
-            );
-            if all.len() > RESERVATIONS_MAX {
-                all.pop_last();
-            }
+            insert(all, entry, (ticket, millis), spans);
         }
         Some(refusal)
     })
@@ -107,9 +133,6 @@ pub(in crate::map) fn spans_of(Reads { keys, spans, .. }: &Reads) -> Vec<Span> {
     {
         return all.collect();
     }
-    let hull = all.reduce(|one, other| Span {
-        start: one.start.min(other.start),
-        end: one.end.zip(other.end).map(|(one, other)| one.max(other)),
-    });
+    let hull = all.reduce(Span::hull);
     vec![hull.filter(|hull| bytes(hull) <= KEYS_BYTES_MAX).unwrap_or_else(|| span_of(&..))]
 }

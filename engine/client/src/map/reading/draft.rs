@@ -127,7 +127,7 @@ impl Draft {
             Some((_, Some(end))) => {
                 (span.start < *end).then(|| Span { start: end.clone(), end: span.end.clone() })
             }
-            Some((_, None)) => Some(Span { start: Vec::new(), end: Some(Vec::new()) }),
+            Some((_, None)) => Some(Span::NONE),
         })
     }
 
@@ -173,7 +173,7 @@ impl Draft {
     /// Its command, whose last clause has its reads. `None`: it writes nothing.
     pub(in crate::map) fn into_commit(
         mut self,
-        &Cursor { floor, revision }: &Cursor,
+        Cursor { floor, revision, marks }: Cursor,
     ) -> Result<Option<Commit>, MapError> {
         self.check()?;
         if self.writes.is_empty() && self.ranges.cleared.is_empty() {
@@ -197,7 +197,7 @@ impl Draft {
         self.spans.dedup_by(|(next, _), (one, _)| next.start == one.start);
         let keys = self.keys.into_iter().map(|(key, is_there)| (key.into(), is_there)).collect();
         commit.clauses.push(Clause::Reads(
-            Box::new(Reads { at: (floor, revision), keys, spans: self.spans }),
+            Box::new(Reads { at: (floor, revision), keys, spans: self.spans, marks }),
             Default::default(),
         ));
         Ok(Some(commit))

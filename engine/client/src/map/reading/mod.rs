@@ -1,5 +1,6 @@
 //! Snapshots, and the reads that they share with transactions.
 
+pub(super) mod cut;
 pub(super) mod draft;
 mod scan;
 pub(super) mod source;
@@ -8,10 +9,12 @@ mod walk;
 use std::ops::{Deref, RangeBounds};
 use std::sync::{Arc, Mutex};
 
-use machine::{FormatError, Key, KeyPrefix, KeyRange, Prefix, Table};
+use machine::format::Format;
+use machine::{FormatError, Key, KeyPrefix, KeyRange, Marks, Prefix, Table};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::cut::Scope;
 use self::draft::{Draft, Write};
 pub use self::scan::{Iter, Scan};
 use self::source::{Age, Source};
@@ -26,14 +29,22 @@ use crate::link::lock;
 pub struct Cursor {
     pub(super) floor: u64,
     pub(super) revision: u64,
+    /// In a growing map: the revision of each of the machine's keys, where that is higher.
+    pub(super) marks: Marks,
 }
 
 /// The first byte of a cursor with one revision.
 const ONE_RANGE: u8 = 1;
+/// That of a cursor whose marks follow.
+const RANGES: u8 = 2;
 
 impl From<Cursor> for Vec<u8> {
-    fn from(Cursor { floor, revision }: Cursor) -> Vec<u8> {
-        (ONE_RANGE, floor, revision).to_key()
+    fn from(Cursor { floor, revision, marks }: Cursor) -> Vec<u8> {
+        let mut bytes = (if marks.is_zero() { ONE_RANGE } else { RANGES }, floor, revision).to_key();
+        if !marks.is_zero() {
+            Format::Named.encode(&marks, &mut bytes).expect("numbers and bytes can be written");
+        }
+        bytes
     }
 }
 
@@ -41,10 +52,15 @@ impl TryFrom<Vec<u8>> for Cursor {
     type Error = FormatError;
 
     fn try_from(bytes: Vec<u8>) -> Result<Cursor, FormatError> {
-        match Key::from_key(&bytes) {
-            Some((ONE_RANGE, floor, revision)) => Ok(Cursor { floor, revision }),
-            _ => Err(FormatError::new("these bytes are no cursor of a map")),
-        }
+        let mut rest = &bytes[..];
+        let cursor = <(u8, u64, u64)>::decode(&mut rest).and_then(|(kind, floor, revision)| {
+            let marks = match kind {
+                ONE_RANGE => rest.is_empty().then(Marks::default),
+                _ => Format::Named.decode(rest).ok().filter(|_| kind == RANGES),
+            };
+            Some(Cursor { floor, revision, marks: marks? })
+        });
+        cursor.ok_or_else(|| FormatError::new("these bytes are no cursor of a map"))
     }
 }
 
@@ -70,7 +86,10 @@ impl Map {
     fn open(&self, age: Age) -> Answer<Snapshot> {
         let group = self.whole();
         Answer::new(async move {
-            Ok(Snapshot(Reader { source: Arc::new(Source::open(group?, age).await?), draft: None }))
+            Ok(Snapshot(Reader {
+                source: Arc::new(Source::open(group?, age, Scope::All).await?),
+                draft: None,
+            }))
         })
     }
 }
@@ -78,12 +97,12 @@ impl Map {
 impl Snapshot {
     /// Its moment.
     pub fn cursor(&self) -> Cursor {
-        self.source.cursor.clone()
+        self.source.cursor()
     }
 
     /// Every change under a prefix that it does not have.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> Updates {
-        Updates::new(Ok(self.source.group.clone()), prefix.as_ref(), &self.source.cursor)
+        Updates::new(Ok(self.source.group.clone()), prefix.as_ref(), &self.source.cursor())
     }
 }
 
@@ -190,7 +209,7 @@ impl Reader {
 
 impl std::fmt::Debug for Reader {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_tuple("Reader").field(&self.source.cursor).finish()
+        out.debug_tuple("Reader").field(&self.source.cursor()).finish()
     }
 }
 
@@ -236,10 +255,7 @@ impl<K: Key + 'static, V: Serialize + DeserializeOwned + 'static> ReadTable<'_, 
     pub fn prefix_within(&self, prefix: &impl KeyPrefix<K>, range: impl RangeBounds<K>) -> Scan<K, (K, V)> {
         let one = span_of(&Prefix::new(self.table.encode_prefix(prefix)));
         let other = span_of(&self.table.encode_range(range));
-        self.scan(machine::Span {
-            start: one.start.max(other.start),
-            end: one.end.into_iter().chain(other.end).min(),
-        })
+        self.scan(one.and(&other))
     }
 
     fn scan(&self, span: machine::Span) -> Scan<K, (K, V)> {

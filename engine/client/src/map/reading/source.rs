@@ -5,14 +5,16 @@ use std::sync::Arc;
 use machine::call::reading::{
     Disk, Hold, PAGE_BYTES, PAGE_KEYS, Page, Readable, Reading, Row, SnapshotQuery, Unread, floor_of, split,
 };
-use machine::{Key, MISSING, UNDATED};
+use machine::{Key, MISSING, Marks, Span, UNDATED};
 use serde_bytes::ByteBuf;
 
 use super::Cursor;
+use super::cut::{Cut, Scope};
+use crate::error::QueryError;
 use crate::group::Handle;
 use crate::link::blocking::{may_block, offload};
 use crate::map::keys::revision_key;
-use crate::map::{Expiry, MapError, MapMachine, wrong_answer};
+use crate::map::{Expiry, MapError, MapMachine, Router, wrong_answer};
 
 /// A stale snapshot waits this often for a busy replica, since there may be no leader to turn to.
 const STALE_WAITS: u32 = 60;
@@ -32,13 +34,14 @@ pub(in crate::map) enum Age {
 /// One snapshot. Its keys are those of the machine.
 pub(in crate::map) struct Source {
     pub(in crate::map) group: Handle<MapMachine>,
-    pub(in crate::map) cursor: Cursor,
     place: Place,
 }
 
 enum Place {
-    Here(LocalKeys),
+    /// With its floor and its revision.
+    Here(LocalKeys, u64, u64),
     Leader(Hold),
+    Ranges(Cut),
 }
 
 /// Runs a read on this thread, or on another if it needs the disk and this one belongs to an executor.
@@ -61,7 +64,38 @@ async fn locally<T: Send + 'static>(
 }
 
 impl Source {
-    pub(in crate::map) async fn open(group: Handle<MapMachine>, age: Age) -> Result<Source, MapError> {
+    pub(in crate::map) async fn open(
+        group: Handle<MapMachine>,
+        age: Age,
+        scope: Scope,
+    ) -> Result<Source, MapError> {
+        loop {
+            if let Some(router) = Router::of(group.group()) {
+                return Ok(Source { place: Place::Ranges(Cut::open(router.clone(), scope).await?), group });
+            }
+            match Source::open_whole(&group, age).await {
+                Err(MapError::Read(QueryError::SeveralRanges)) => {}
+                place => return Ok(Source { place: place?, group }),
+            }
+        }
+    }
+
+    pub(in crate::map) fn cursor(&self) -> Cursor {
+        match self.place {
+            Place::Here(_, floor, revision) | Place::Leader(Hold { floor, revision, .. }) => {
+                Cursor { floor, revision, marks: Marks::default() }
+            }
+            Place::Ranges(ref cut) => cut.cursor(),
+        }
+    }
+
+    /// The keys whose ranges it has needed, in a growing map.
+    pub(in crate::map) fn wanted(&self) -> Vec<Span> {
+        if let Place::Ranges(cut) = &self.place { cut.wanted() } else { Vec::new() }
+    }
+
+    /// Opens a snapshot of a map that does not grow.
+    async fn open_whole(group: &Handle<MapMachine>, age: Age) -> Result<Place, MapError> {
         for _ in 0..if age == Age::Any { STALE_WAITS } else { 1 } {
             let Some(at_least) = group.group().demand_snapshot() else { break };
             let (revision, ()) = match age {
@@ -72,18 +106,17 @@ impl Source {
                 && let Some((revision, keys)) = awaited.await
             {
                 drop(at_least);
-                let cursor = Cursor { floor: locally(&group, &keys, floor_of).await?, revision };
-                return Ok(Source { group, cursor, place: Place::Here(keys) });
+                let floor = locally(group, &keys, floor_of).await?;
+                return Ok(Place::Here(keys, floor, revision));
             }
         }
-        let (revision, hold): (_, Hold) =
-            group.ask_snapshot(&SnapshotQuery::Open).await?.ok_or(MapError::Level)?;
-        Ok(Source { group, cursor: Cursor { floor: hold.floor, revision }, place: Place::Leader(hold) })
+        Ok(Place::Leader(group.ask_snapshot(&SnapshotQuery::Open).await?.ok_or(MapError::Level)?.1))
     }
 
     pub(super) async fn read(&self, reading: Reading) -> Result<Page, MapError> {
         match &self.place {
-            Place::Here(keys) => {
+            Place::Ranges(cut) => cut.read(reading).await,
+            Place::Here(keys, ..) => {
                 locally(&self.group, keys, move |keys, disk| reading.answer(keys, disk)).await
             }
             Place::Leader(hold) => {
@@ -96,7 +129,7 @@ impl Source {
     /// The value of a key, if it can be had without waiting.
     #[inline]
     pub(super) fn get_now(&self, key: &[u8]) -> Option<Dated> {
-        let (Place::Here(keys), mut found) = (&self.place, (None, MISSING)) else { return None };
+        let (Place::Here(keys, ..), mut found) = (&self.place, (None, MISSING)) else { return None };
         let mut look = |stored: &[u8]| {
             let (revision, value) = split(stored);
             found = (Some(value.to_vec()), revision);

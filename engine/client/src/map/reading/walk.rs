@@ -17,8 +17,6 @@ use crate::map::{LOCKS, MapError};
 /// The keys of the first page. Each further one has four times as many, so a scan that is given up has read little in vain.
 const FIRST_PAGE_KEYS: usize = 32;
 
-const NO_KEYS: Span = Span { start: Vec::new(), end: Some(Vec::new()) };
-
 pub(super) struct RangeWalk {
     reader: Reader,
     pub(super) course: Course,
@@ -70,7 +68,7 @@ fn pass(span: &mut Span, key: &[u8], descending: bool) {
 
 impl RangeWalk {
     pub(super) fn new(reader: Reader, span: Span) -> RangeWalk {
-        let rest = if reader.draft.is_some() { span.clone() } else { NO_KEYS };
+        let rest = if reader.draft.is_some() { span.clone() } else { Span::NONE };
         RangeWalk {
             number: reader.draft.as_deref().map_or(0, |draft| lock(draft).begin_scan()),
             reader,
@@ -168,7 +166,7 @@ impl RangeWalk {
         let Page { rows, last } = self.reader.note_failure(page)?;
         match last.as_ref().and_then(|last| last.get(1..)) {
             Some(last) => pass(&mut self.unread, last, self.course.descending),
-            None => self.unread = NO_KEYS,
+            None => self.unread = Span::NONE,
         }
         self.page = (rows.into_vec(), 0);
         Poll::Ready(Ok(()))

@@ -19,6 +19,7 @@ use crate::group::Handle;
 use crate::link::lock;
 use crate::map::command::{Clause, Commit, Priority, Refusal};
 use crate::map::machine::{RESERVED_MAX, spans_of};
+use crate::map::reading::cut::Scope;
 use crate::map::{MapError, MapMachine};
 
 /// A transaction is given up when it has run this often and this long, or with a clock that stands still much more often.
@@ -80,6 +81,7 @@ enum Reply {
 /// One transaction over all its attempts.
 pub(super) struct Contender {
     pub(super) group: Handle<MapMachine>,
+    pub(super) scope: Scope,
     queues: Queues,
     ticket: Option<u64>,
     /// The key of its last conflict, until its next attempt.
@@ -95,9 +97,10 @@ pub(super) struct Contender {
 }
 
 impl Contender {
-    pub(super) fn new(group: Handle<MapMachine>, queues: Queues) -> Contender {
+    pub(super) fn new(group: Handle<MapMachine>, queues: Queues, scope: Scope) -> Contender {
         Contender {
             group,
+            scope,
             queues,
             ticket: None,
             lost_on: None,

@@ -19,6 +19,7 @@ pub(super) use self::nesting::check_outside;
 pub(super) use self::polling::Poller;
 use super::command::{Addend, Commit};
 use super::keys::span_of;
+use super::reading::cut::Scope;
 use super::reading::draft::{Draft, Write};
 use super::reading::source::{Age, Source};
 use super::{Answer, Expiry, Lock, Map, MapError, ReadTable, Reader};
@@ -61,7 +62,7 @@ impl Map {
     ) -> Result<T, E> {
         let group = self.ranges[0].1.group();
         check_outside(group)?;
-        let mut tx = self.begin().await?;
+        let mut tx = self.begin_with(Scope::AsRead(Vec::new())).await?;
         loop {
             let (work, attempt) = (work.clone(), &tx);
             let start = async move { work(attempt).await };
@@ -80,14 +81,19 @@ impl Map {
 
     /// Begins a transaction that its caller commits, and repeats after a conflict.
     pub fn begin(&self) -> Answer<Transaction> {
-        let contender = self.whole().map(|group| Contender::new(group, self.queues.clone()));
+        self.begin_with(Scope::All)
+    }
+
+    pub(super) fn begin_with(&self, scope: Scope) -> Answer<Transaction> {
+        let contender = self.whole().map(|group| Contender::new(group, self.queues.clone(), scope));
         Answer::new(async move { Transaction::begin(contender?).await })
     }
 }
 
 impl Transaction {
     async fn begin(contender: Contender) -> Result<Transaction, MapError> {
-        let source = Arc::new(Source::open(contender.group.clone(), Age::Fresh).await?);
+        let source =
+            Arc::new(Source::open(contender.group.clone(), Age::Fresh, contender.scope.clone()).await?);
         Ok(Transaction { reader: Reader { source, draft: Some(Arc::default()) }, contender })
     }
 
@@ -155,17 +161,20 @@ impl Transaction {
     }
 
     /// Its command. It lets go of its snapshot before that is sent.
-    fn end(self) -> (Contender, Result<Option<Commit>, MapError>) {
+    fn end(mut self) -> (Contender, Result<Option<Commit>, MapError>) {
         let mut ended = Draft::default();
         ended.fail(MapError::Expired(Expiry::Ended));
-        let commit = std::mem::replace(&mut *self.draft(), ended).into_commit(&self.source.cursor);
+        let commit = std::mem::replace(&mut *self.draft(), ended).into_commit(self.source.cursor());
+        if let Scope::AsRead(wanted) = &mut self.contender.scope {
+            *wanted = self.reader.source.wanted();
+        }
         (self.contender, commit)
     }
 }
 
 impl std::fmt::Debug for Transaction {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_tuple("Transaction").field(&self.source.cursor).finish()
+        out.debug_tuple("Transaction").field(&self.source.cursor()).finish()
     }
 }
 

@@ -9,12 +9,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
+use machine::call::request;
+use machine::format::Format;
 use machine::mutant;
 
 use super::brake::Brake;
 use crate::group::Handle;
 use crate::link::lock;
+use crate::map::Router;
 use crate::map::command::{Clause, Commit};
 use crate::map::machine::{Found, MapMachine, Question, RESERVED_MAX, Reservations};
 
@@ -153,9 +156,24 @@ impl Poller {
 
 /// The stored reservations. An error counts as none, since a leader of an older release does not know the question.
 async fn reservations(map: &Handle<MapMachine>) -> Reservations {
-    let (asked, tasks) = (map.query(&Question::Reservations(())), map.group().tasks());
-    match select(pin!(asked), pin!(tasks.until(tasks.now() + ANSWER_WITHIN))).await {
-        Either::Left((Ok(Found::Reservations(all)), _)) => all,
-        _ => Reservations::new(),
+    let (question, tasks) = (Question::Reservations(()), map.group().tasks());
+    let asked = async {
+        let Some(router) = Router::of(map.group()) else { return Vec::from_iter(map.query(&question).await) };
+        let query = request::query::<MapMachine>(Format::Named, &question).expect("it has no content");
+        let each =
+            router.routes().all().map(|route| router.ask(Ok(route), query.clone())).collect::<Vec<_>>();
+        join_all(each).await.into_iter().flatten().flatten().map(|(_, found)| found).collect()
+    };
+    let mut all = Reservations::new();
+    if let Either::Left((answers, _)) =
+        select(pin!(asked), pin!(tasks.until(tasks.now() + ANSWER_WITHIN))).await
+    {
+        for found in answers {
+            let Found::Reservations(some) = found else { continue };
+            for (ticket, (end_ms, spans)) in some {
+                all.entry(ticket).or_insert((end_ms, Vec::new())).1.extend(spans);
+            }
+        }
     }
+    all
 }

@@ -29,7 +29,8 @@ impl Balancing {
         members: &Members,
     ) -> Vec<Command> {
         let (directory, settings, now) = (&turn.directory, &turn.settings, turn.now);
-        let is_wanted = settings.wish != Wish::Silence || members.balance().is_some();
+        let grows = directory.has_growing_map.load(Ordering::Relaxed);
+        let is_wanted = grows || settings.wish != Wish::Silence || members.balance().is_some();
         let is_placed = members.is_placed();
         if now < self.next
             || !is_wanted && !is_placed
@@ -41,16 +42,18 @@ impl Balancing {
         let (hold_time, elapsed) = (settings.options.balance_after, now.saturating_sub(self.last));
         // Reviews come late by varying times, and none is to be left out for that.
         (self.last, self.next) = (now, now + interval(hold_time) * 19 / 20);
-        // Only groups of Redis's keys split.
+        // Only groups of Redis's keys and of a growing map split.
         let is_measured = is_wanted
-            && (directory.is_measured.load(Ordering::Relaxed)
+            && (grows
+                || directory.is_measured.load(Ordering::Relaxed)
                 || directory.machine.of_data().of_program().is_none());
         directory.is_measured.fetch_or(is_measured, Ordering::Relaxed);
         // A node gets no replica before its zone is known.
         if !is_measured && !is_placed || is_placed && reports::zone(turn, members).is_some() {
             return Vec::new();
         }
-        let wants_balance = settings.wish == Wish::Balance
+        let wants_balance = grows
+            || settings.wish == Wish::Balance
             || settings.wish == Wish::BalanceIfNew && settings.born >= SLOT_MOVES.needs;
         let loads = directory.shards.iter().map(|shard| shard.take_load()).collect();
         let report = Report { free_bytes: turn.free_bytes, ..Report::new(wants_balance, loads, elapsed) };
@@ -96,9 +99,15 @@ pub(crate) fn survey_leaders(turn: &Turn, groups: &Groups) {
     for replica in groups.numbers().map(|number| &groups[number]).filter(|own| own.leads() && !own.is_busy())
     {
         let (group, machine) = (replica.group(), replica.machine());
-        load.decided.add(machine.take_traffic());
+        let slots = groups.table().bounds.as_ref().map(|_| groups.table().ranges.slots(group));
+        match &slots {
+            Some(slots) if slots.is_empty() => continue,
+            Some(slots) => load.clients.add(machine.take_traffic().narrowed(slots)),
+            None => load.decided.add(machine.take_traffic()),
+        }
         let is_due = is_placed && load.surveyed.insert(group);
-        if let Some(mut profile) = is_due.then(|| machine.profile()).flatten() {
+        let profile = || slots.map_or_else(|| machine.profile(), |slots| machine.profile_of_keys(slots));
+        if let Some(mut profile) = is_due.then(profile).flatten() {
             profile.bytes = turn.directory.groups.bytes(group);
             load.profiles.insert(group, profile);
         }

@@ -164,7 +164,14 @@ pub(super) fn placing(turn: &Turn, members: &Members, former: Option<&Former>) -
             record.member(turn.node()).is_some_and(|own| own.incarnation == settings.incarnation);
         settings.has_default_replicas && settings.born >= PLACING.needs && is_founder
     });
-    let default = founded.map(|record| if record.members.len() < 5 { 3 } else { 5 });
+    // A growing map spreads over the nodes, whoever has founded its cluster.
+    let of_map = turn
+        .directory
+        .has_growing_map
+        .load(std::sync::atomic::Ordering::Relaxed)
+        .then(|| members.active().len());
+    let default =
+        founded.map(|record| record.members.len()).or(of_map).map(|nodes| if nodes < 5 { 3 } else { 5 });
     let own = settings.options.replicas.and_then(|count| u8::try_from(count).ok()).or(default);
     let first = own.filter(|_| members.placing().is_none_or(|placing| placing.replicas.is_none()));
     let changes = zone(turn, members)

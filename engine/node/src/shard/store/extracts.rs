@@ -8,10 +8,10 @@ use raft::{EntryId, GroupId, Index, Standing, Term, Time};
 use runtime::Disk;
 use snapshot::{Extract, ExtractTerms, Guard, HeldCheckpoint, Manifest};
 
+use super::context::Context;
 use super::files::build_spec;
 use super::installing;
-use super::transfers::Context;
-use crate::moves::extraction::{Extraction, Stage};
+use crate::directory::extraction::{Extraction, Stage};
 use crate::shard::background::Spawner;
 use crate::shard::groups::Machine;
 use crate::shard::turn::Turn;

@@ -4,9 +4,9 @@ use raft::Config;
 use runtime::Disk;
 use snapshot::{Guard, Loader, Manifest, OpenMode};
 
+use super::context::Context;
 use super::files::count_milestone;
 use super::restore::LoadError;
-use super::transfers::Context;
 use crate::metrics::milestones::Milestone;
 use crate::shard::groups::Machine;
 

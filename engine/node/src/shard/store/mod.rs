@@ -16,11 +16,13 @@
 //! | `transfers/` | snapshots to and from peers, and reads for backups |
 //! | `extracts.rs` | writes the files on which a split founds its new group |
 //! | `installing.rs` | puts a peer's snapshot or an extract in place of a replica's state |
+//! | `context.rs` | what those three borrow for a call |
 //! | `restore.rs` | opens the checkpoints at a start |
 
 mod blocks;
 mod checkpoints;
 mod compactor;
+mod context;
 mod extracts;
 mod files;
 mod group_files;
@@ -57,11 +59,12 @@ use crate::request::files::{Asker, FilesRequest};
 use crate::shard::message::{StepId, StepResult};
 use blocks::{Blocks, BlocksLoaded};
 use checkpoints::{Checkpoints, FlushDone};
+use context::Context;
 use extracts::{ExtractJob, Extracts};
 use files::Files;
 pub(crate) use restore::{ServingLimits, open_snapshots};
 use scrub::{Scrub, Scrubbed};
-use transfers::{Context, TransferJob, Transfers};
+use transfers::{TransferJob, Transfers};
 
 /// The store of one shard.
 pub(super) struct Store<D: Disk> {
@@ -239,7 +242,12 @@ impl<D: Disk> Store<D> {
     pub(super) fn publish_sizes(&self, turn: &Turn, groups: &Groups) {
         for (group, router) in groups.routers() {
             let own = || {
-                let dataset = groups[groups.number_of(group)?].dataset();
+                let replica = &groups[groups.number_of(group)?];
+                if groups.table().bounds.is_some() {
+                    let measured = (!replica.is_busy()).then(|| replica.machine().range_bytes());
+                    return measured.flatten().or_else(|| Some(turn.directory.groups.bytes(group)));
+                }
+                let dataset = replica.dataset();
                 let files = (!dataset.is_weighed)
                     .then(|| self.checkpoints.files().folder().manifest(group))
                     .flatten();

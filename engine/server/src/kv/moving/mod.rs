@@ -146,6 +146,7 @@ impl Kv {
             Move::Fill { round, shift_ms, records } => self.fill(id, round, shift_ms, records).is_some(),
             Move::Own(bytes) => Aside::decode(bytes).map(|_| false)?,
             Move::Look | Move::Export { .. } | Move::Survey { .. } => false,
+            Move::GiveKeys { .. } | Move::TakeKeys { .. } | Move::Boundary { .. } => return None,
         };
         Some(if is_done { YES } else { NEVER })
     }

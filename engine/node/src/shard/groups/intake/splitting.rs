@@ -3,21 +3,19 @@
 use runtime::Disk;
 
 use super::Intake;
-use crate::members::{Command, Verdict};
+use crate::members::{Command, TableChange, Verdict};
 use crate::moves::extraction::{extractor_for, moving_bytes};
 use crate::request::{Kind, Offer, Outcome, encoded};
 
-/// The split that a request asks for, and the first slot of its new group.
-fn split_in(&(head, body): &Offer<'_>) -> Option<(Command, u16)> {
-    let command = Command::decode(&encoded(body)).ok().filter(|_| head.kind == Kind::Write)?;
-    command.splits_at().map(|at| (command, at))
+fn command_in(&(head, body): &Offer<'_>) -> Option<Command> {
+    Command::decode(&encoded(body)).ok().filter(|_| head.kind == Kind::Write)
 }
 
 impl<D: Disk> Intake<'_, D> {
     /// Leads requests of group 0 as far as there is room, and returns how many.
     #[cold]
     pub(super) fn lead_members(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let lacks_room = |request| split_in(request).is_some_and(|(_, at)| !self.has_room_to_split(at));
+        let lacks_room = |request| self.moved_by(request).is_some_and(|bytes| !self.has_room_to_move(bytes));
         let Some(refused) = requests.iter().position(lacks_room) else {
             return self.lead_with_extractors(number, requests);
         };
@@ -33,20 +31,35 @@ impl<D: Disk> Intake<'_, D> {
         }
     }
 
+    /// About how many bytes a split moves. `None`: the request is no split.
+    fn moved_by(&self, request: &Offer<'_>) -> Option<u64> {
+        let directory = &self.turn.directory;
+        match command_in(request)? {
+            Command::Table(TableChange::SplitAtKey { key, .. }) => {
+                Some(directory.groups.bytes(directory.table().group_of_key(&key)?) / 2)
+            }
+            other => Some(moving_bytes(directory, other.splits_at()?)),
+        }
+    }
+
     /// Whether this node's disk can take the moving keys and the log of a shard that was idle. A new group
     /// that cannot write could neither finish the split nor cancel it.
-    fn has_room_to_split(&self, at: u16) -> bool {
+    fn has_room_to_move(&self, bytes: u64) -> bool {
         let (directory, log) = (&self.turn.directory, self.log.options());
         let log_bytes = (log.segments_ready as u64 + 1) * log.segment_bytes;
         // An order that is asked for again has used its room already.
-        directory.table().order.is_some() || self.turn.free_bytes >= moving_bytes(directory, at) + log_bytes
+        directory.table().order.is_some() || self.turn.free_bytes >= bytes + log_bytes
     }
 
     /// Names the extractor in each split that is to travel as files.
     fn lead_with_extractors(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
         let by_files = |request| {
-            let (split, at) = split_in(request)?;
-            let extractor = extractor_for(&self.turn.directory, at, self.turn.settings.extract_bytes_min)?;
+            let split = command_in(request)?;
+            let extractor = extractor_for(
+                &self.turn.directory,
+                split.splits_at()?,
+                self.turn.settings.extract_bytes_min,
+            )?;
             Some(Command::SplitByFiles { extractor, split: Box::new(split) }.encode())
         };
         let (bodies, mut led) = (Vec::from_iter(requests.iter().map(by_files)), requests.to_vec());

@@ -182,6 +182,17 @@ impl Machine {
         Some(Profile::of(slots, &by_slot))
     }
 
+    /// The profile of a range of a growing map, whose slots stand for equal shares of its bytes.
+    pub(crate) fn profile_of_keys(&self, slots: std::ops::Range<u16>) -> Option<Profile> {
+        let by_slot: &[u64] = if self.inspect(|machine| machine.has_boundary())? { &[] } else { &[1] };
+        Some(Profile::of(slots, by_slot))
+    }
+
+    /// See [`App::range_bytes`]. `None`: the machine is lent.
+    pub(crate) fn range_bytes(&self) -> Option<u64> {
+        self.inspect(|machine| machine.range_bytes())
+    }
+
     /// See [`App::take_traffic`].
     pub(crate) fn take_traffic(&self) -> Traffic {
         self.inspect(|machine| machine.take_traffic()).unwrap_or_default()

@@ -7,8 +7,8 @@
 mod arrived;
 mod backups;
 mod connection;
-mod context;
 mod moments;
+mod numbers;
 mod outgoing_file;
 #[cfg(test)]
 mod outgoing_file_tests;
@@ -24,6 +24,7 @@ use runtime::{Disk, SocketId};
 
 use self::arrived::{Found, KEEP_FOR};
 use super::checkpoints::Checkpoints;
+use super::context::Context;
 use super::files::Files;
 use crate::base::io::{Action, Input};
 use crate::request::files::{Asker, FilesRequest};
@@ -33,8 +34,7 @@ use crate::shard::groups::Groups;
 use crate::shard::inspection::{Bound, Leftovers};
 use crate::shard::turn::Turn;
 use backups::{Backups, ReadEnd};
-pub(super) use context::Context;
-use context::Numbers;
+use numbers::Numbers;
 use receives::{ReceiveEnd, Receives};
 use sends::{SendEnd, Sends};
 

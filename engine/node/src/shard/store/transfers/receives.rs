@@ -13,13 +13,14 @@ use snapshot::transfer::{
 use snapshot::{FileReference, Folder, Guard, Limits, Manifest, SnapshotError, Use};
 
 use super::arrived::{File, Found, KEEP_FOR};
-use super::context::{Context, Numbers};
+use super::numbers::Numbers;
 use super::senders::Senders;
 use crate::directory::transfers::{Direction, TransferStatus};
 use crate::metrics::milestones::Milestone;
 use crate::shard::background::Spawner;
 use crate::shard::groups::Machine;
 use crate::shard::pacer::Transfer;
+use crate::shard::store::context::Context;
 use crate::shard::store::files::count_milestone;
 use crate::shard::store::installing;
 use crate::shard::store::restore::check_files;

@@ -8,7 +8,7 @@ use runtime::SocketId;
 use snapshot::transfer::{Begin, Message, TransferId};
 
 use super::connection::Connection;
-use super::context::Numbers;
+use super::numbers::Numbers;
 use crate::base::io::Action;
 use crate::shard::turn::Turn;
 

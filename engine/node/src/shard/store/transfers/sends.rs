@@ -10,13 +10,14 @@ use snapshot::transfer::{Message, Offer, Sender, Step, TransferId};
 use snapshot::{FileReference, Folder, Guard, Manifest, Refused, SnapshotError, Use};
 
 use super::connection::Connection;
-use super::context::{Context, Numbers};
+use super::numbers::Numbers;
 use super::outgoing_file::{CHUNK_BYTES, Chunk, OutgoingFile};
 use crate::base::io::Action;
 use crate::directory::transfers::{Direction, TransferStatus};
 use crate::metrics::milestones::Milestone;
 use crate::shard::background::Spawner;
 use crate::shard::pacer::Transfer;
+use crate::shard::store::context::Context;
 use crate::shard::store::files::count_milestone;
 
 /// A send is given up when the follower is silent for this long. The core asks again once it is back.

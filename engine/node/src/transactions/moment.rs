@@ -9,13 +9,12 @@ use net::ranges::RangeVersion;
 use net::resp::reply;
 use net::steps::Claim;
 use raft::{GroupId, Index, Time};
-use redis::FilesAsk;
+use snapshot::transfer::FilesAsk;
 
-use super::{Carrier, Output};
-use node::request::control::{Control, fence_in_answer};
-use node::request::files::{ClientId, FilesAnswer, FilesRequest, GroupMoment, MomentStep};
-use node::request::{Kind, Outcome, ReplyTo};
-use node::transactions::{MALFORMED, Trouble};
+use super::{Link, MALFORMED, Trouble};
+use crate::request::control::{Control, fence_in_answer};
+use crate::request::files::{ClientId, FilesAnswer, FilesRequest, GroupMoment, MomentStep};
+use crate::request::{Kind, Outcome};
 
 /// A moment that is not taken within this time is refused.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -26,12 +25,25 @@ const HELD_MAX: Duration = Duration::from_millis(500);
 /// The pause between two looks at the flushes that are under way, and between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Takes a moment for a client, and answers the range and the entry of each group.
-pub(super) async fn take(link: &Carrier, client: ClientId, to: ReplyTo) {
+/// Who takes a moment.
+pub struct Taker<'t> {
+    /// Its transaction.
+    pub link: &'t Link,
+    /// The client, for which the files are kept.
+    pub client: ClientId,
+    /// Sends a request to this node's store, whose answer is that of a step.
+    pub to_store: &'t dyn Fn(FilesRequest),
+    /// A read that confirms the only group, if such a group has no locks.
+    pub lone_read: Option<Vec<u8>>,
+}
+
+/// Takes a moment, and returns the reply with the range and the entry of each group.
+pub async fn take(taker: &Taker<'_>) -> Vec<u8> {
+    let link = taker.link;
     let (until, mut answer) = (link.now() + PATIENCE, Vec::new());
     link.begin_anew();
     let ended = loop {
-        let ended = attempt(link, client, until).await;
+        let ended = attempt(taker, until).await;
         link.begin_anew();
         if ended.is_ok() || link.now() >= until {
             break ended;
@@ -54,21 +66,21 @@ pub(super) async fn take(link: &Carrier, client: ClientId, to: ReplyTo) {
             reply::error(&mut answer, format_args!("TRYAGAIN this node is behind, or busy with saving"))
         }
     }
-    link.shard.put(Output::Reply(to, answer));
+    answer
 }
 
-async fn attempt(link: &Carrier, client: ClientId, until: Time) -> Result<Vec<GroupMoment>, Trouble> {
-    let ranges = link.ranges.borrow().clone();
+async fn attempt(taker: &Taker<'_>, until: Time) -> Result<Vec<GroupMoment>, Trouble> {
+    let (link, ranges) = (taker.link, taker.link.ranges.borrow().clone());
+    let lone_read = taker.lone_read.as_ref().filter(|_| !ranges.has_several());
     let all = || ranges.all();
-    while ask_store(link, client, all().map(|group| (group, MomentStep::Pause))).await?.len() < all().count()
-    {
+    while ask_store(taker, all().map(|group| (group, MomentStep::Pause))).await?.len() < all().count() {
         (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
         link.sleep(PAUSE).await;
     }
-    if !ranges.has_several() {
-        confirm(link).await?;
+    if let Some(read) = lone_read {
+        confirm(link, read).await?;
     }
-    let round = all().filter(|_| ranges.has_several()).map(|group| (group, Claim::whole(), Vec::new()));
+    let round = all().filter(|_| lone_read.is_none()).map(|group| (group, Claim::whole(), Vec::new()));
     match link.lock(round.collect(), true, HELD_MAX).await {
         Err(Trouble::Slow) => return Err(link.wait_without_locks().await),
         locked => locked?,
@@ -90,13 +102,12 @@ async fn attempt(link: &Carrier, client: ClientId, until: Time) -> Result<Vec<Gr
     }
     while !open.is_empty() {
         (link.now() < until).then_some(()).ok_or(Trouble::Slow)?;
-        frozen.extend(ask_store(link, client, open.clone().into_iter()).await?);
+        frozen.extend(ask_store(taker, open.clone().into_iter()).await?);
         open.retain(|group, _| !frozen.contains_key(group));
     }
-    if ranges.has_several() {
-        link.release().await?
-    } else {
-        confirm(link).await?
+    match lone_read {
+        Some(read) => confirm(link, read).await?,
+        None => link.release().await?,
     }
     Ok(ranges
         .by_id()
@@ -105,10 +116,10 @@ async fn attempt(link: &Carrier, client: ClientId, until: Time) -> Result<Vec<Gr
 }
 
 /// Reads from the only group, which has no locks. That confirms its leader, and that it still has all slots.
-async fn confirm(link: &Carrier) -> Result<(), Trouble> {
+async fn confirm(link: &Link, read: &[u8]) -> Result<(), Trouble> {
     let group = link.ranges.borrow().group(0);
-    let (version, read) = (link.ranges.borrow().version(group), redis::Command::Get { key: b"" }.to_vec());
-    link.coordinator.request(link.ticket(group), Kind::Read, version, read);
+    let version = link.ranges.borrow().version(group);
+    link.coordinator.request(link.ticket(group), Kind::Read, version, read.to_vec());
     link.answers(Result::is_err)
         .await
         .into_values()
@@ -117,13 +128,12 @@ async fn confirm(link: &Carrier) -> Result<(), Trouble> {
 
 /// Asks this node's store for steps. It returns the groups that have done theirs, each with its applied entry.
 async fn ask_store(
-    link: &Carrier,
-    client: ClientId,
+    &Taker { link, client, to_store, .. }: &Taker<'_>,
     steps: impl Iterator<Item = (GroupId, MomentStep)>,
 ) -> Result<Vec<(GroupId, Index)>, Trouble> {
     for (group, step) in steps {
         let request = FilesRequest::of_library(FilesAsk::Save(group), link.ticket(group).reply_to());
-        link.shard.put(Output::Store(FilesRequest { moment: Some(step), client, ..request }));
+        to_store(FilesRequest { moment: Some(step), client, ..request });
     }
     let mut done = Vec::new();
     for (group, answer) in link.answers(Result::is_err).await {

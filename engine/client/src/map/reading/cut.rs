@@ -1,0 +1,218 @@
+//! A snapshot of a growing map: a *cut*, which is one snapshot at the leader of each range, all of one moment.
+//!
+//! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
+//! which counts only if all that it has read so far is unchanged.
+
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::try_join_all;
+use machine::call::reading::{Course, Hold, Page, Reading, SnapshotQuery};
+use machine::call::request;
+use machine::{MISSING, Marks, Span};
+use serde_bytes::ByteBuf;
+
+use super::Cursor;
+use crate::link::lock;
+use crate::map::command::Reads;
+use crate::map::keys::{DATA, behind, span_under};
+use crate::map::ranges::Router;
+use crate::map::ranges::routes::{Ask, Held};
+use crate::map::{Expiry, LOCKS, MapError, MapMachine, wrong_answer};
+
+/// The ranges of a growing map that a snapshot has from its beginning.
+#[derive(Clone)]
+pub(in crate::map) enum Scope {
+    All,
+    /// None. Its first read takes those of these keys along, which an earlier attempt has needed.
+    AsRead(Vec<Span>),
+}
+
+pub(super) struct Cut {
+    router: Router,
+    pieces: Mutex<Pieces>,
+    /// All that it has fetched, while it may be taken anew. Its reads then take turns.
+    fetched: Option<futures_util::lock::Mutex<Reads>>,
+}
+
+struct Pieces {
+    held: Arc<[Held]>,
+    /// The keys that it has needed.
+    wanted: Vec<Span>,
+}
+
+/// The program's keys in a span of the machine's.
+fn of_program(Span { start, end }: &Span) -> Span {
+    let end = end.as_ref().and_then(|end| end.strip_prefix(&[DATA]));
+    Span { start: start.get(1..).unwrap_or_default().to_vec(), end: end.map(<[u8]>::to_vec) }
+}
+
+fn place_of(held: &[Held], key: &[u8]) -> Option<usize> {
+    held.partition_point(|piece| *piece.keys.start <= *key)
+        .checked_sub(1)
+        .filter(|place| held[*place].keys.contains(key))
+}
+
+impl Cut {
+    pub(super) async fn open(router: Router, scope: Scope) -> Result<Cut, MapError> {
+        let (wanted, fetched) = match scope {
+            Scope::All => (Vec::new(), None),
+            Scope::AsRead(wanted) => (wanted, Some(Reads::default().into())),
+        };
+        let cut = Cut { router, pieces: Pieces { held: Arc::new([]), wanted }.into(), fetched };
+        if cut.fetched.is_none() {
+            cut.take(vec![Span::ALL], None).await?;
+        }
+        Ok(cut)
+    }
+
+    pub(super) fn cursor(&self) -> Cursor {
+        let (held, mut marks) = (self.held(), Marks::default());
+        held.iter().for_each(|piece| marks.raise(&span_under(DATA, &piece.keys), piece.hold.revision));
+        Cursor { floor: held.first().map_or(0, |first| first.hold.floor), revision: 0, marks }
+    }
+
+    pub(super) fn wanted(&self) -> Vec<Span> {
+        lock(&self.pieces).wanted.clone()
+    }
+
+    fn held(&self) -> Arc<[Held]> {
+        Arc::clone(&lock(&self.pieces).held)
+    }
+
+    /// Takes it anew, with the ranges of further keys.
+    async fn take(&self, more: Vec<Span>, fetched: Option<&Reads>) -> Result<(), MapError> {
+        lock(&self.pieces).wanted.extend(more);
+        let (before, Cursor { floor, marks, .. }) = (self.held(), self.cursor());
+        let spans =
+            Vec::from_iter(self.wanted().into_iter().chain(before.iter().map(|piece| piece.keys.clone())));
+        let reads = fetched.filter(|_| !before.is_empty() && !machine::mutant!("growing.cut_not_checked"));
+        let reads = reads.map(|reads| Box::new(Reads { at: (floor, 0), marks, ..reads.clone() }));
+        let held = loop {
+            let routes = self.router.routes();
+            let mut all = spans.iter().flat_map(|span| routes.pieces(span)).map(|(_, route)| route);
+            let route = all.next().unwrap_or(routes.home);
+            if reads.is_some() || all.any(|other| other != route) {
+                let answer =
+                    self.router.ask::<Option<Vec<Held>>>(Err(route.group()), Ask::Cut(spans, reads).encode());
+                break answer.await?.ok_or_else(wrong_answer)?.1.ok_or(MapError::Expired(Expiry::Changed))?;
+            }
+            match self
+                .router
+                .ask::<Hold>(Ok(route), request::snapshot::<MapMachine>(&SnapshotQuery::Open))
+                .await?
+            {
+                Some((_, hold)) => {
+                    let own = routes.pieces(&Span::ALL).into_iter().filter(|(_, own)| *own == route);
+                    break own.map(|(keys, _)| Held { keys, route, hold }).collect();
+                }
+                None => self.router.await_change(route).await?,
+            }
+        };
+        lock(&self.pieces).held = held.into();
+        self.close(&before);
+        Ok(())
+    }
+
+    fn close(&self, held: &[Held]) {
+        for Held { route, hold, .. } in held {
+            let close = request::snapshot::<MapMachine>(&SnapshotQuery::Close(*hold));
+            drop(self.router.send(Ok(route.at_any_version()), false, close));
+        }
+    }
+
+    async fn read_at(&self, Held { route, hold, .. }: &Held, reading: Reading) -> Result<Page, MapError> {
+        let query = request::snapshot::<MapMachine>(&SnapshotQuery::Read(*hold, reading));
+        let answer = self.router.ask::<Option<Page>>(Ok(route.at_any_version()), query).await?;
+        answer.and_then(|(_, page)| page).ok_or(MapError::Expired(Expiry::NotHeld))
+    }
+
+    pub(super) async fn read(&self, reading: Reading) -> Result<Page, MapError> {
+        let mut fetched =
+            futures_util::future::OptionFuture::from(self.fetched.as_ref().map(|own| own.lock())).await;
+        match reading {
+            Reading::Keys(keys) => self.read_keys(&keys, fetched.as_deref_mut()).await,
+            Reading::Range(span, course, limit) => {
+                self.read_span(of_program(&span), (course, limit), fetched.as_deref_mut()).await
+            }
+        }
+    }
+
+    /// The first of some keys. Each has one byte in front of its program's key.
+    async fn read_keys(&self, keys: &[ByteBuf], fetched: Option<&mut Reads>) -> Result<Page, MapError> {
+        let held = self.held();
+        let missing = keys.iter().filter(|key| place_of(&held, &key[1..]).is_none());
+        let mut missing = Vec::from_iter(missing.map(|key| Span::of_key(&key[1..])));
+        if !missing.is_empty() {
+            let routes = self.router.routes();
+            if missing.len() > routes.all().count() {
+                missing = Vec::from_iter(missing.into_iter().reduce(Span::hull));
+            }
+            self.take(missing, fetched.as_deref()).await?;
+        }
+        let (held, mut asked) = (self.held(), std::collections::BTreeMap::<usize, Vec<ByteBuf>>::new());
+        let places = Option::<Vec<_>>::from_iter(keys.iter().map(|key| place_of(&held, &key[1..])));
+        let places = places.ok_or_else(wrong_answer)?;
+        places.iter().zip(keys).for_each(|(place, key)| asked.entry(*place).or_default().push(key.clone()));
+        let reads = asked.into_iter().map(async |(place, keys)| {
+            self.read_at(&held[place], Reading::Keys(keys)).await.map(|page| (place, page))
+        });
+        let (pages, mut page, mut found) = (try_join_all(reads).await?, Page::default(), Vec::new());
+        let mut rows: std::collections::BTreeMap<_, _> =
+            pages.iter().map(|(place, page)| (*place, page.rows())).collect();
+        for (key, row) in keys.iter().zip(places.iter().map_while(|place| rows.get_mut(place)?.next())) {
+            row.encode(&mut page.rows);
+            found.extend(key.strip_prefix(&[DATA]).map(|key| (ByteBuf::from(key), row.revision != MISSING)));
+        }
+        fetched.into_iter().for_each(|fetched| fetched.keys.append(&mut found));
+        Ok(page)
+    }
+
+    /// The first keys of a span, from the first piece that has any.
+    async fn read_span(
+        &self,
+        mut rest: Span,
+        (course, limit): (Course, usize),
+        mut fetched: Option<&mut Reads>,
+    ) -> Result<Page, MapError> {
+        while !rest.is_empty() {
+            let is_front =
+                |keys: &Span| if course.descending { keys.end == rest.end } else { keys.start == rest.start };
+            let held = self.held();
+            let mut pieces = held.iter().map(|piece| (piece, piece.keys.and(&rest)));
+            let Some((piece, mut keys)) = pieces.find(|(_, keys)| !keys.is_empty() && is_front(keys)) else {
+                let mut pieces = self.router.routes().pieces(&rest);
+                pieces.retain(|(keys, _)| is_front(keys));
+                self.take(pieces.into_iter().map(|(keys, _)| keys).collect(), fetched.as_deref()).await?;
+                continue;
+            };
+            let mut page =
+                self.read_at(piece, Reading::Range(span_under(DATA, &keys), course, limit)).await?;
+            match (page.last.as_ref().map(|last| last.get(1..).unwrap_or_default()), course.descending) {
+                (Some(last), true) => keys.start = last.to_vec(),
+                (Some(last), false) => keys.end = Some(behind(last)),
+                (None, _) => {}
+            }
+            let count =
+                page.rows().filter(|row| !row.key.get(1..).unwrap_or_default().starts_with(LOCKS)).count();
+            fetched.iter_mut().for_each(|fetched| fetched.spans.push((keys.clone(), count as u64)));
+            rest = match keys.end {
+                _ if course.descending => Span { end: Some(keys.start), ..rest },
+                Some(start) => Span { start, ..rest },
+                None => Span::NONE,
+            };
+            if page.last.is_none() && !rest.is_empty() {
+                page.last = page.rows().last().map(|row| ByteBuf::from(row.key));
+            }
+            if page.last.is_some() || rest.is_empty() {
+                return Ok(page);
+            }
+        }
+        Ok(Page::default())
+    }
+}
+
+impl Drop for Cut {
+    fn drop(&mut self) {
+        self.close(&self.held());
+    }
+}

@@ -1,0 +1,194 @@
+//! What a runner does for a [range](Growth) of a growing map: its cutovers, and a history that follows its keys.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use super::history::STRETCH;
+use super::{Head, Runner, Versions};
+use crate::call::changes::{HistoryPage, RangePage, within};
+use crate::call::request::Logged;
+use crate::definition::Machine;
+use crate::format::Format;
+use crate::state::reserved::Reserved;
+use crate::state::{Arrival, Cutover, Growth, Inflow, Key, Keys, Marks, NotYet, Span, Standing, Writes};
+
+/// A group keeps the histories of at most this many arrivals.
+const ARRIVALS_MAX: usize = 64;
+
+/// The key of a piece of an entry's changes that has come with a move. The pieces of a move have rising numbers.
+pub fn arrived_key(number: u64, revision: u64, piece: u64) -> Vec<u8> {
+    Reserved::Arrived.key(number, &(revision, piece).to_key())
+}
+
+/// The keys of the replies to commands with ids.
+pub fn reply_keys() -> Span {
+    Span { start: Reserved::Reply.key(0, b""), end: Some(Reserved::Reply.end()) }
+}
+
+/// The key of a part of a value that a transaction sends ahead.
+pub fn piece_key(id: u64, number: u64) -> Vec<u8> {
+    Reserved::Piece.key(id, &number.to_key())
+}
+
+fn clear_arrived(number: u64, writes: &mut Writes) {
+    writes.clear(arrived_key(number, 0, 0), Some(arrived_key(number, u64::MAX, 0)));
+}
+
+impl Growth {
+    /// Drops the arrivals that `is_over` chooses, with the changes that no other one has.
+    fn drop_arrivals(&mut self, writes: &mut Writes, is_over: impl FnMut(&mut Arrival) -> bool) {
+        for Arrival { number, .. } in Vec::from_iter(self.arrivals.extract_if(.., is_over)) {
+            if self.arrivals.iter().all(|other| other.number != number) {
+                clear_arrived(number, writes);
+            }
+        }
+    }
+}
+
+impl Head {
+    /// Drops the arrivals that are older than all of the group's own history.
+    pub(super) fn forget_arrivals(&mut self, writes: &mut Writes) {
+        let (forgotten, Some(growth)) = (self.history.forgotten(), &mut self.growth) else { return };
+        if growth.arrivals.first().is_some_and(|oldest| oldest.at < forgotten) {
+            Arc::make_mut(growth).drop_arrivals(writes, |arrival| arrival.at < forgotten);
+        }
+    }
+}
+
+#[doc(hidden)]
+impl<M: Machine> Runner<M> {
+    /// Its state as a range, from its first move on.
+    pub fn growth(&self) -> Option<&Growth> {
+        self.head.growth.as_deref()
+    }
+
+    /// The same, to be changed.
+    pub fn growth_mut(&mut self) -> Option<&mut Growth> {
+        self.head.growth.as_mut().map(Arc::make_mut)
+    }
+
+    /// Makes the group a range with these keys, unless it is one. `index` is that of the entry.
+    pub fn begin_growth(&mut self, keys: Span, index: u64, versions: Versions) {
+        if self.head.growth.is_none() {
+            let (version, format) = (Some(self.version(versions)), Format::Named);
+            let dating =
+                Logged { format, is_tick: false, is_dated: true, unix_ms: 0, version, id: None, body: &[] };
+            self.head = self.head.after(index, &dating);
+            let growth = Growth { keys, version: 0, changed_at: 0, inflow: None, arrivals: vec![], drawn: 0 };
+            self.head.growth = Some(Arc::new(growth));
+        }
+    }
+
+    /// How it stands. `forgotten` is that of its export.
+    pub fn standing(&self, forgotten: u64) -> Standing {
+        Standing {
+            keys: self.growth().map_or(Span::ALL, |growth| growth.keys.clone()),
+            revision: self.head.revision,
+            forgotten,
+            dated_since: self.head.dating.map_or(0, |dating| dating.since),
+            history_bytes: self.head.dating.and_then(|dating| dating.history_bytes),
+        }
+    }
+
+    /// Awaits other keys, and returns the writes that drop those which have come so far.
+    pub fn replace_inflow(&mut self, inflow: Option<Inflow>) -> Writes {
+        let mut writes = Writes::default();
+        if let Some(old) = self.growth_mut().and_then(|growth| std::mem::replace(&mut growth.inflow, inflow))
+        {
+            M::stored_spans(&old.keys).into_iter().for_each(|span| writes.clear(span.start, span.end));
+            clear_arrived(old.attempt.1, &mut writes);
+        }
+        writes
+    }
+
+    /// Gives or takes the keys of a move, and returns the writes of that. `version` is the range's next one.
+    pub fn cut_over(&mut self, cutover: &Cutover, version: u16) -> Writes {
+        let Cutover { inflow: Inflow { attempt, keys, .. }, source, .. } = cutover;
+        let is_source = self.growth().is_some_and(|growth| growth.keys.contains(&keys.start));
+        let mut writes =
+            if keys.is_empty() || is_source { self.replace_inflow(None) } else { Writes::default() };
+        let (Some(growth), Some(dating)) = (&mut self.head.growth, &mut self.head.dating) else {
+            return writes;
+        };
+        let (growth, revision) = (Arc::make_mut(growth), cutover.revision.max(self.head.revision + 1));
+        if is_source && !keys.is_empty() {
+            growth.keys.end = Some(keys.start.clone());
+            M::stored_spans(keys).into_iter().for_each(|span| writes.clear(span.start, span.end));
+            let left = Self::watched_spans(keys);
+            growth.drop_arrivals(&mut writes, |arrival| {
+                if let Some(gone) = left.iter().find(|gone| !gone.and(&arrival.keys).is_empty()) {
+                    arrival.keys.end = Some(gone.start.clone());
+                }
+                arrival.keys.is_empty()
+            });
+        } else if !keys.is_empty() {
+            let start = if growth.keys.is_empty() { &keys.start } else { &growth.keys.start };
+            (growth.keys, growth.inflow) = (Span { start: start.clone(), end: keys.end.clone() }, None);
+            let arrival =
+                |keys| Arrival { keys, number: attempt.1, forgotten: source.forgotten, at: revision };
+            growth.arrivals.extend(Self::watched_spans(keys).into_iter().map(arrival));
+            (dating.since, dating.history_bytes) =
+                (dating.since.max(source.dated_since), source.history_bytes);
+        }
+        if let Some(surplus) = growth.arrivals.iter().rev().nth(ARRIVALS_MAX) {
+            let at = surplus.at;
+            growth.drop_arrivals(&mut writes, |arrival| arrival.at <= at);
+            self.head.history.forget_up_to(at);
+        }
+        (growth.version, growth.changed_at) = (version, revision);
+        (self.head.revision, dating.last_change) = (revision, revision);
+        writes
+    }
+
+    /// The machine's keys that watches see, for some keys of the program.
+    pub fn watched_spans(keys: &Span) -> Vec<Span> {
+        let mut spans = M::stored_spans(keys);
+        spans.retain(|span| M::WATCHED.is_some_and(|prefix| span.start.starts_with(prefix)));
+        spans
+    }
+
+    /// The next changes to the machine's keys in a span, after the revisions that a reader has `seen`. They may be of a part of the span.
+    ///
+    /// # Errors
+    /// [`NotYet`].
+    pub fn history_of(&self, keys: &dyn Keys, span: &Span, seen: &Marks) -> Result<RangePage, NotYet> {
+        let mut arrivals = self.growth().into_iter().flat_map(|growth| &growth.arrivals);
+        let unseen = arrivals.find(|arrival| seen.lowest_in(&arrival.keys.and(span)) < arrival.at);
+        let span = unseen.map_or_else(|| span.clone(), |arrival| arrival.keys.and(span));
+        let after = seen.lowest_in(&span);
+        let mut page = match unseen {
+            Some(arrival) => arrived_page(keys, arrival, after)?,
+            None => self.head.history.page(keys, &self.tail, b"", after, self.head.revision)?,
+        };
+        page.entries.retain_mut(|(_, changes)| {
+            *changes = within(changes, &span);
+            !changes.is_empty()
+        });
+        Ok(RangePage { keys: span, page })
+    }
+}
+
+/// The changes that have come with an arrival, after a revision.
+fn arrived_page(keys: &dyn Keys, arrival: &Arrival, after: u64) -> Result<HistoryPage, NotYet> {
+    let (number, forgotten) = (arrival.number, arrival.forgotten);
+    let (mut page, mut bytes) = (HistoryPage { forgotten, reaches: arrival.at, entries: Vec::new() }, 0);
+    if after < forgotten {
+        return Ok(page);
+    }
+    let ends = [after + 1, u64::MAX].map(|revision| arrived_key(number, revision, 0));
+    for item in keys.walk((Included(&ends[0]), Excluded(&ends[1])), false) {
+        let (key, piece) = item?;
+        let revision = u64::decode(&mut Reserved::parts(key).1).unwrap_or(arrival.at);
+        let is_full = page.entries.len() as u64 >= STRETCH.0 || bytes >= STRETCH.1;
+        match page.entries.last_mut() {
+            Some((of, changes)) if *of == revision => changes.extend_from_slice(piece),
+            Some(_) if is_full => {
+                page.reaches = revision - 1;
+                break;
+            }
+            _ => page.entries.push((revision, piece.to_vec())),
+        }
+        bytes += piece.len() as u64;
+    }
+    Ok(page)
+}

@@ -1,0 +1,186 @@
+//! What the source group of a move sends: first its keys, then their history, and all that changes meanwhile.
+//!
+//! A record is a [change](Written) of the store, with the bytes in front of its value. Only the leader's export advances.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use machine::call::changes::{RangePage, Written};
+use machine::call::token_floor;
+use machine::run::Effect;
+use machine::run::growing::{arrived_key, reply_keys};
+use machine::{Machine, Marks, NotYet, Span};
+use net::steps::TransactionId;
+use net::steps::answers::{NEVER, YES};
+
+use super::{Ordered, VALUE};
+use crate::moves::steps::Left;
+
+/// With more changed keys than this, those go before the unsent ones, and the move no longer keeps its pace.
+const CHANGED_MAX: usize = 65_536;
+/// The most pages of the history, and the most keys, that one round looks at.
+const PAGES_MAX: usize = 16;
+const KEYS_MAX: usize = 16_384;
+/// The history travels in pieces of this size.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// One attempt.
+#[derive(Default)]
+pub(super) struct Export {
+    id: TransactionId,
+    /// The machine's keys that it sends, and those of them that have a history.
+    spans: Vec<Span>,
+    watched: Vec<Span>,
+    /// The parts of `spans` that the walk has still to pass, the next one last.
+    unsent: Vec<Span>,
+    /// What has changed outside of those since it was sent.
+    cleared: Vec<Span>,
+    changed: BTreeSet<Vec<u8>>,
+    /// The history is complete after `forgotten`, and read up to `seen`.
+    pub(super) forgotten: u64,
+    seen: Marks,
+    /// Its unsent pieces with their keys, and the count of all pieces.
+    pieces: VecDeque<(Vec<u8>, Vec<u8>)>,
+    piece_count: u64,
+    /// The last round, with its answer. A read can be repeated.
+    round: u64,
+    answer: Vec<u8>,
+}
+
+impl Export {
+    pub(super) fn new<M: Machine>(id: TransactionId, keys: &Span) -> Export {
+        // Each range has the floor of the tokens, and all ids that its keys may have used.
+        let common = [Span::of_key(token_floor::STORED_KEY), reply_keys()];
+        let spans = [&M::stored_spans(keys)[..], &common].concat();
+        let watched = machine::run::Runner::<M>::watched_spans(keys);
+        Export { id, unsent: spans.iter().rev().cloned().collect(), spans, watched, ..Export::default() }
+    }
+
+    /// Notes the changes of an entry.
+    pub(super) fn note(&mut self, effect: &Effect<'_>) {
+        if self.round == 0 || runtime::mutant!("growing.change_not_sent_again") {
+            return;
+        }
+        let replies = reply_keys();
+        for (start, end) in &effect.writes.cleared {
+            let cleared = Span { start: start.clone(), end: end.clone() };
+            let own = self.spans.iter().filter(|span| **span != replies).map(|span| span.and(&cleared));
+            self.cleared.extend(own.filter(|span| !span.is_empty()));
+        }
+        for key in effect.writes.keys.keys().map(Vec::as_slice).chain(effect.dated().map(|(key, _)| key)) {
+            let is_in = |spans: &[Span]| spans.iter().any(|span| span.contains(key));
+            if is_in(&self.spans) && !is_in(&self.unsent) {
+                self.changed.insert(key.to_vec());
+            }
+        }
+    }
+}
+
+impl<M: Machine> Ordered<M> {
+    /// Answers a round, unless blocks are missing. What it has read before a miss stays for the next try.
+    pub(super) fn export_round(&self, id: TransactionId, round: u64, bytes: usize, out: &mut Vec<u8>) {
+        let mut export = self.range.as_ref().map(|range| range.export.borrow_mut());
+        let is_due =
+            |export: &&mut Export| export.id == id && [export.round, export.round + 1].contains(&round);
+        let Some(export) = export.as_mut().and_then(|export| export.as_mut()).filter(is_due) else {
+            return out.extend_from_slice(NEVER);
+        };
+        if export.round < round {
+            if export.round == 0 && self.end_at_last_keys(&mut export.unsent).is_err() {
+                return;
+            }
+            (export.round, export.answer) = (round, [YES, &[u8::MAX]].concat());
+        }
+        if export.answer[YES.len()] == u8::MAX {
+            let Ok(left) = self.add_records(export, bytes) else { return };
+            export.answer[YES.len()] = left as u8;
+        }
+        out.extend_from_slice(&export.answer);
+    }
+
+    /// Has the walk end at the keys that there are now. It would never catch up with rising keys otherwise.
+    fn end_at_last_keys(&self, spans: &mut [Span]) -> Result<(), NotYet> {
+        let lasts = spans.iter().map(|span| self.store.0.range(span.ends(), true).next().transpose());
+        for (last, span) in Result::<Vec<_>, NotYet>::from_iter(lasts)?.into_iter().zip(spans) {
+            span.end = Some(last.map_or_else(|| span.start.clone(), |(key, _)| [key, &[0]].concat()));
+        }
+        Ok(())
+    }
+
+    fn add_records(&self, export: &mut Export, bytes: usize) -> Result<Left, NotYet> {
+        let is_behind = export.changed.len() > CHANGED_MAX;
+        // A deleted range goes before all keys that were put after it.
+        for span in export.cleared.drain(..) {
+            Written::Cleared(&span.start, span.end.as_deref()).encode(&mut export.answer);
+        }
+        if !is_behind && !self.add_unsent(export, bytes)? {
+            return Ok(Left::Unsent);
+        }
+        while let Some(key) = export.changed.first() {
+            if export.answer.len() >= bytes {
+                return Ok(Left::Changed);
+            }
+            Written::Key(key, self.store.0.get(key)?).encode(&mut export.answer);
+            export.changed.pop_first();
+            machine::Keys::count_step(&self.store);
+        }
+        let is_done = export.unsent.is_empty() && self.add_history(export, bytes)?;
+        Ok(if is_done { Left::Nothing } else { Left::Changed })
+    }
+
+    /// Walks on. True: it has passed all keys.
+    fn add_unsent(&self, Export { unsent, answer, .. }: &mut Export, bytes: usize) -> Result<bool, NotYet> {
+        let mut count = 0;
+        while let Some(span) = unsent.last_mut() {
+            let rest = span.clone();
+            for item in
+                (!rest.is_empty()).then(|| self.store.0.range(rest.ends(), false)).into_iter().flatten()
+            {
+                if answer.len() >= bytes || count >= KEYS_MAX {
+                    return Ok(false);
+                }
+                let (key, stored) = item?;
+                Written::Key(key, Some(stored)).encode(answer);
+                (span.start, count) = ([key, &[0]].concat(), count + 1);
+            }
+            unsent.pop();
+        }
+        Ok(true)
+    }
+
+    /// Sends the next pieces of the history. True: it has sent all.
+    fn add_history(&self, export: &mut Export, bytes: usize) -> Result<bool, NotYet> {
+        let revision = *self.runner.revisions().end();
+        for _ in 0..PAGES_MAX {
+            while export.answer.len() < bytes
+                && let Some((key, piece)) = export.pieces.pop_front()
+            {
+                Written::Key(&key, Some(&[&[VALUE], &piece[..]].concat())).encode(&mut export.answer);
+            }
+            let unseen = export.watched.iter().find(|span| export.seen.lowest_in(span) < revision);
+            let Some(span) = unseen.filter(|_| export.pieces.is_empty()) else {
+                return Ok(export.pieces.is_empty());
+            };
+            let RangePage { keys, page } = self.runner.history_of(self.keys(), span, &export.seen)?;
+            if export.seen.lowest_in(&keys) < page.forgotten {
+                export.forgotten = export.forgotten.max(page.forgotten);
+                export.seen.raise(&keys, page.forgotten);
+                continue;
+            }
+            for (revision, changes) in
+                page.entries.iter().filter(|_| !runtime::mutant!("growing.history_stays"))
+            {
+                for piece in
+                    machine::call::changes::unseen(changes, *revision, &export.seen).chunks(PIECE_BYTES)
+                {
+                    export.piece_count += 1;
+                    export.pieces.push_back((
+                        arrived_key(export.id.nonce, *revision, export.piece_count),
+                        piece.to_vec(),
+                    ));
+                }
+            }
+            export.seen.raise(&keys, page.reaches);
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,268 @@
+//! A map that grows, on real nodes and threads.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::scope;
+
+use ringraft::{Batch, Map, RegroupError, wait};
+
+use super::backend::{ACCOUNTS, balances, transfer};
+use super::*;
+
+const ACCOUNT_COUNT: u16 = 40;
+
+/// Nodes of two shards, whose map may grow.
+fn growing(nodes: u16, settings: impl Fn(Builder) -> Builder) -> LocalCluster {
+    let settings = |node: Builder| settings(node.shards(2).deadline(PATIENCE));
+    let cluster = LocalCluster::new(nodes, settings, Map::machine).unwrap();
+    wait(cluster.node(1).grow_map()).unwrap();
+    ready(cluster.node(1));
+    cluster
+}
+
+fn first_keys(engine: &Engine) -> Vec<Vec<u8>> {
+    engine.map_ranges().into_iter().map(|(_, first)| first).collect()
+}
+
+fn split(engine: &Engine, key: &[u8]) {
+    until(|| wait(engine.split_map(key)) != Err(RegroupError::Busy));
+    until(|| first_keys(engine).contains(&key.to_vec()));
+}
+
+/// Merges a range into the one before it.
+fn merge(engine: &Engine, place: usize) {
+    let ranges = engine.map_ranges();
+    until(|| wait(engine.merge_groups(ranges[place].0, ranges[place - 1].0)) != Err(RegroupError::Busy));
+    until(|| engine.map_ranges().len() < ranges.len());
+}
+
+/// Has each map make transfers while `work` runs.
+fn beside_transfers(maps: &[Map], work: impl FnOnce()) {
+    struct Ends<'e>(&'e AtomicBool);
+    impl Drop for Ends<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Relaxed);
+        }
+    }
+    let is_over = &AtomicBool::new(false);
+    scope(|scope| {
+        let _ends = Ends(is_over);
+        for (map, seed) in maps.iter().zip(0..) {
+            scope.spawn(move || {
+                let mut random = fastrand::Rng::with_seed(seed);
+                while !is_over.load(Relaxed) {
+                    wait(transfer(map, random.u16(..ACCOUNT_COUNT), random.u16(..ACCOUNT_COUNT))).unwrap();
+                    assert_eq!(sum(map), 0);
+                }
+            });
+        }
+        work();
+    });
+}
+
+fn sum(map: &Map) -> i64 {
+    balances(&map.snapshot().wait().unwrap()).unwrap().iter().sum()
+}
+
+#[test]
+fn handles_and_clients_do_not_notice_splits_and_merges() {
+    let cluster = growing(3, |node| node);
+    let (engine, client) = (cluster.node(1), wait(cluster.client().timeout(PATIENCE).connect()).unwrap());
+    let maps = [cluster.node(2).map().unwrap(), client.map().unwrap()];
+    let mut watches = maps.each_ref().map(|map| map.snapshot().wait().unwrap().watch("count"));
+    beside_transfers(&maps, || {
+        for round in 0..6_u8 {
+            split(engine, &ACCOUNTS.encode_key(&(u16::from(round) * 7 % ACCOUNT_COUNT)));
+            split(engine, format!("count {round}").as_bytes());
+            let batch = (0..6).fold(Batch::new(), |batch, at| batch.put(format!("count {at}"), [round]));
+            assert_eq!(maps[usize::from(round % 2)].commit(batch).wait(), Ok(true));
+            assert_eq!(maps[0].get("count 3").wait(), Ok(Some(vec![round])));
+            merge(engine, engine.map_ranges().len() - 1 - usize::from(round % 2));
+        }
+    });
+    for (map, watch) in maps.iter().zip(&mut watches) {
+        let mut seen = std::collections::BTreeMap::<Vec<u8>, Vec<u8>>::new();
+        while seen.values().map(Vec::len).sum::<usize>() < 36 {
+            for (key, value) in wait(watch.recv()).unwrap().changes {
+                seen.entry(key).or_default().extend(value.unwrap());
+            }
+        }
+        assert!(seen.values().all(|values| *values == [0, 1, 2, 3, 4, 5]), "{seen:?}");
+        assert_eq!(map.page(ringraft::Prefix::new("count"), 100).wait().unwrap().len(), 6);
+    }
+}
+
+#[test]
+fn a_backup_is_of_one_moment_and_restores_into_another_cluster() {
+    let (cluster, dir, peers) = (growing(3, |node| node), tempfile::tempdir().unwrap(), addresses::<2>());
+    let (engine, map) = (cluster.node(2), cluster.node(3).map().unwrap());
+    let once = |map: &Map, value: &str| map.commit(Batch::new().put("z", value).once("id")).wait().unwrap();
+    once(&map, "first");
+    wait(engine.backup(dir.path().join("whole"))).unwrap();
+    [10, 20, 30].iter().for_each(|account| split(engine, &ACCOUNTS.encode_key(account)));
+    merge(engine, 2);
+    let ranges = first_keys(engine);
+    beside_transfers(&[map.clone(), map], || {
+        until(|| balances(&engine.map().unwrap().snapshot().wait().unwrap()).unwrap().len() > 30);
+        wait(engine.backup(dir.path().join("split"))).unwrap();
+    });
+    drop(cluster);
+
+    for (name, ranges, shards) in [("whole", vec![vec![]], 1), ("split", ranges, 3)] {
+        let (from, home) = (dir.path().join(name), tempfile::tempdir().unwrap());
+        let start =
+            || node(1, home.path(), &peers[..1]).shards(shards).restore_from(&from).start(Map::machine);
+        assert_eq!(sum(&ready(&start().unwrap()).map().unwrap()), 0);
+        let first = start().unwrap();
+        let map = ready(&first).map().unwrap();
+        assert_eq!((first_keys(&first), sum(&map)), (ranges, 0));
+        once(&map, "again");
+        assert_eq!(map.get("z").wait().unwrap().unwrap(), b"first");
+        first.add_member_blocking(2, peers[1]).unwrap();
+        let second = node(2, home.path(), &peers).shards(shards).start(Map::machine).unwrap();
+        wait(second.caught_up(PATIENCE)).unwrap();
+        beside_transfers(&[second.map().unwrap()], || {
+            split(&second, &ACCOUNTS.encode_key(&35));
+            merge(&second, 1);
+        });
+    }
+}
+
+#[test]
+fn a_client_forgets_its_routes_when_a_restored_cluster_answers() {
+    let (dir, [peer, address]) = (tempfile::tempdir().unwrap(), addresses());
+    let builder = |name| node(1, &dir.path().join(name), &[peer]).client(address);
+    let engine = builder("old").start(Map::machine).unwrap();
+    wait(ready(&engine).grow_map()).unwrap();
+    let remote =
+        wait(ringraft::Client::to([address.to_string()]).timeout(PATIENCE).connect()).unwrap().map().unwrap();
+    remote.put("p", "saved").wait().unwrap();
+    split(&engine, b"m");
+    assert!(engine.group(engine.map_ranges()[1].0).is_none());
+    wait(engine.backup(dir.path().join("saved"))).unwrap();
+    merge(&engine, 1);
+    remote.put("p", "lost").wait().unwrap();
+    drop(engine);
+
+    let engine = builder("new").restore_from(dir.path().join("saved")).start(Map::machine).unwrap();
+    assert_eq!(remote.get("p").wait().unwrap().unwrap(), b"saved");
+    remote.put("p", "new").wait().unwrap();
+    assert_eq!(engine.map().unwrap().get("p").wait().unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn the_changes_of_a_watch_come_from_all_ranges() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    split(engine, b"m");
+    let (mut watch, mut seen) = (map.watch("", map.revision().wait().unwrap()), Vec::new());
+    ["a", "z", "b", "y"].iter().for_each(|key| map.put(*key, "").wait().unwrap());
+    while seen.len() < 3 {
+        seen.extend(watch.changes().wait().unwrap());
+    }
+    seen.extend(wait(watch.recv()).unwrap().changes);
+    seen.sort();
+    assert_eq!(Vec::from_iter(seen.iter().map(|(key, _)| key[0])), b"abyz");
+}
+
+#[test]
+fn an_id_is_used_up_for_the_keys_of_all_ranges() {
+    let cluster = growing(1, |node| node);
+    let (map, client) = (cluster.node(1).map().unwrap(), wait(cluster.client().connect()).unwrap());
+    split(cluster.node(1), b"m");
+    for (id, first, second) in [("b", "a1", "z1"), ("c", "z2", "a2"), ("x", "a3", "z3"), ("y", "z4", "a4")] {
+        assert_eq!(map.commit(Batch::new().put(first, "").once(id)).wait(), Ok(true));
+        for batch in [Batch::new(), Batch::new().put(first, "again")] {
+            assert_eq!(client.map().unwrap().commit(batch.put(second, "").once(id)).wait(), Ok(true));
+        }
+        assert_eq!([first, second].map(|key| map.get(key).wait().unwrap()), [Some(vec![]), None]);
+    }
+}
+
+#[test]
+fn a_watch_that_goes_on_after_any_event_misses_nothing() {
+    let cluster = growing(1, |node| node);
+    let (map, keys) = (cluster.node(1).map().unwrap(), ["z0", "a0", "z1", "a1", "z2", "a2"]);
+    split(cluster.node(1), b"m");
+    let began = map.revision().wait().unwrap();
+    keys.iter().for_each(|key| map.put(*key, "").wait().unwrap());
+    for count in 1..keys.len() {
+        let (mut watch, mut seen) = (map.watch("", began), std::collections::BTreeSet::new());
+        for place in 1.. {
+            let event = wait(watch.recv()).unwrap();
+            seen.extend(event.changes.into_iter().map(|(key, _)| key));
+            if place == count {
+                watch = map.watch("", event.revision);
+            } else if keys.iter().all(|key| seen.contains(key.as_bytes())) {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_large_map_splits_by_itself_near_its_middle_and_only_after_the_call() {
+    let settings = |node: Builder| {
+        node.shards(2).balance().options(|options| {
+            (options.balance_after, options.group_mib) =
+                (Duration::from_millis(100), ringraft::Mib::from_bytes(2 << 20));
+        })
+    };
+    let cluster = LocalCluster::new(1, settings, Map::machine).unwrap();
+    let (engine, map) = (ready(cluster.node(1)), cluster.node(1).map().unwrap());
+    let value = |seed| {
+        Vec::from_iter(
+            std::iter::repeat_with({
+                let mut random = fastrand::Rng::with_seed(seed);
+                move || random.u8(..)
+            })
+            .take(1000),
+        )
+    };
+    wait(map.load((0..3000_u16).map(|key| (format!("{key:04}"), value(key.into()))))).unwrap();
+    assert_eq!(
+        (wait(engine.split_map(b"a")), engine.map_ranges()),
+        (Err(RegroupError::OtherMachine), vec![])
+    );
+    wait(engine.grow_map()).unwrap();
+    until(|| engine.map_ranges().len() > 1);
+    let boundary: u16 = String::from_utf8(first_keys(engine).remove(1)).unwrap().parse().unwrap();
+    assert!((1000..2000).contains(&boundary), "{boundary}");
+    assert_eq!(map.snapshot().wait().unwrap().range(..).into_iter().map(Result::unwrap).count(), 3000);
+}
+
+#[test]
+fn a_cluster_of_several_groups_or_of_another_machine_does_not_grow() {
+    let spread = LocalCluster::new(1, |node| node.groups(2), Map::machine).unwrap();
+    let other = LocalCluster::new(1, |node| node, account::<1>).unwrap();
+    for cluster in [spread, other] {
+        assert_eq!(wait(ready(cluster.node(1)).grow_map()), Err(RegroupError::OtherMachine));
+    }
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn the_tools_split_at_keys_show_them_as_text_and_back_them_up() {
+    let (cluster, dir) = (growing(3, |node| node.password("a password")), tempfile::tempdir().unwrap());
+    let (target, map) = (cluster.node(2).client_address().unwrap(), cluster.node(1).map().unwrap());
+    let run = |line: &str| tool(dir.path(), &format!("{line} --target {target}"));
+    [&b"a"[..], b"m\x1b[0", b"z"].iter().for_each(|key| map.put(*key, "kept").wait().unwrap());
+    until(|| !cluster.node(2).map_ranges().is_empty());
+    let listed = run(r"group split --at m\x1b[ --wait 1m").unwrap();
+    assert!(listed.contains(r#""m\x1b[""#) && listed.contains("first key"), "{listed}");
+    assert!(run("status").unwrap().contains(r#""m\x1b[""#));
+    assert_says(run("group split 1 --at x"), "lies in the range of group 2");
+    assert_says(run(r"group split --at x\y"), "backslash");
+    run("group split 2 --wait 1m").unwrap();
+    assert_eq!(first_keys(cluster.node(2)), [&b""[..], b"m\x1b[", b"z"]);
+    assert_says(run("group split 1 --wait 1m"), "too few keys");
+    run("balance off").unwrap();
+    run("backup --out saved").unwrap();
+    assert!(!run("group merge 1 2 --wait 1m").unwrap().contains(r"\x1b"));
+
+    tool(dir.path(), "restore --from saved --data node-1 --node 1 --shards 1").unwrap();
+    let restored = node(1, dir.path(), &addresses::<1>()).start(Map::machine).unwrap();
+    assert_eq!(ready(&restored).map().unwrap().page(.., 9).wait().unwrap().len(), 3);
+    assert_eq!(restored.map_ranges().len(), 3);
+    drop(restored);
+    assert_says(tool(dir.path(), "restore --from node-1 --data other --node 1"), "from one whole backup");
+}

@@ -1,0 +1,378 @@
+//! A map whose ranges split and merge all the time, beside the programs that use it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use fastrand::Rng;
+use ringraft::map::MapMachine;
+use ringraft::simulation::{TableChange, Tasks};
+use ringraft::{Batch, Cursor, GroupId, Map, MapError, Table};
+
+use super::{NODES, Program, Programs, locks, map_transactions, program};
+use crate::checkers::serial;
+use crate::core_sim::trace::Trace;
+use crate::core_sim::violation::require;
+use crate::node_sim::script::Script;
+
+const CHECK: &str = "growing";
+const MAP: Program = program::<MapMachine>;
+
+/// The machine `n` counts in the rows `(0, n)` and `(1, n)`, always in both at once or in the first alone.
+const COUNTS: Table<(u8, u8), u64> = Table::new("counts");
+/// The same rows with a number for each lease.
+const LEASED: Table<(u8, u8, u64), ()> = Table::new("leased");
+
+/// Orders splits, merges and cancellations at random.
+pub(super) struct Regrouper {
+    random: Rng,
+    /// The keys at which ranges may begin.
+    keys: Vec<Vec<u8>>,
+}
+
+impl Regrouper {
+    /// The next order, and the machine that gives it.
+    pub(super) fn next(&mut self, script: &Script) -> Option<(usize, TableChange)> {
+        let (table, random) = (script.world.table()?, &mut self.random);
+        let groups = Vec::from_iter(table.key_ranges().map(|(group, _)| group));
+        let change = match (&table.order, random.u8(..40)) {
+            _ if groups.is_empty() => TableChange::Grow,
+            (Some(order), 0) if random.u8(..8) == 0 => TableChange::Cancel { from: order.from },
+            (None, 0..2) if random.usize(1..7) < groups.len() => {
+                let place = random.usize(1..groups.len());
+                TableChange::Merge { founded: 1, from: groups[place], to: groups[place - 1] }
+            }
+            // The source group chooses the key, as after an order of the balancer.
+            (None, 0) if random.u8(..4) == 0 => {
+                let slots = table.ranges.slots(random.choice(groups)?);
+                TableChange::Split { founded: 1, at: slots.start.midpoint(slots.end), shards: 2, shard: None }
+            }
+            (None, 0..2) => TableChange::SplitAtKey { key: random.choice(&self.keys)?.clone(), shards: 2 },
+            _ => return None,
+        };
+        Some((random.usize(..NODES), change))
+    }
+}
+
+/// Three nodes of two shards, whose map regroups at these keys, and around the keys of locks.
+fn growing(random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
+    let entry_bytes_max = [usize::MAX, 16 << 10][random.usize(..2)];
+    let mut programs = Programs::of(Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.program, profile.shards) = (Some(MAP), 2);
+        profile.entry_bytes_max = profile.entry_bytes_max.min(entry_bytes_max);
+    }));
+    keys.extend([&b"\0a"[..], b"\0locks/d", b"\x01"].map(<[u8]>::to_vec));
+    programs.regrouper = Some(Regrouper { random: random.fork(), keys });
+    programs
+}
+
+/// Has machines pause, lose their links or lose their power. `begin` starts the program of a machine.
+fn disturb(programs: &mut Programs, random: &mut Rng, begin: impl Fn(&mut Programs, usize, &mut Rng)) {
+    (0..NODES).for_each(|machine| begin(programs, machine, random));
+    for _ in 0..6 {
+        programs.pass(1_500_000);
+        programs.script.save(random.usize(..NODES));
+        let machine = random.usize(..NODES);
+        match random.u8(..5) {
+            0 => programs.script.pause(machine, random.u64(..2_000_000)),
+            1 => programs.script.cut(&[machine]),
+            2 => programs.script.reset_links(machine),
+            3 => programs.script.slow_log(machine, 500_000),
+            _ => {
+                programs.script.cut_power(machine);
+                programs.restart(machine, MAP);
+                begin(programs, machine, random);
+            }
+        }
+        programs.pass(random.u64(..2_000_000));
+        programs.script.heal();
+    }
+    programs.pass(2_000_000);
+}
+
+/// Ends the regrouping, which must have had an effect.
+fn end(mut programs: Programs) {
+    programs.regrouper = None;
+    programs.find("the end of the last move", |programs| {
+        programs.script.world.table_unrest().is_none().then_some(())
+    });
+    let has_moved = programs.script.world.table().is_some_and(|table| table.ranges.version(GroupId(1)).0 > 0);
+    programs.script.claim(has_moved, "no range has changed");
+    // A leader holds the snapshots of killed programs for a minute.
+    programs.script.pass(70_000_000);
+    programs.end();
+}
+
+/// Transactions stay strictly serializable, and snapshots whole.
+pub fn transactions_span_ranges(mut random: Rng, trace: Trace) {
+    let (mut programs, observed) =
+        (growing(&mut random, trace, map_transactions::boundaries()), Arc::default());
+    disturb(&mut programs, &mut random, |programs, machine, random| {
+        map_transactions::begin_callers(programs, machine, &observed, random)
+    });
+    let history = || observed.lock().expect("a failed check ends the script");
+    history().is_over = true;
+    programs.pass(15_000_000);
+    let verdict = serial::check(&history().history);
+    require!(verdict.is_ok(), CHECK, "{verdict:?}");
+    end(programs);
+}
+
+/// No two holders of a lock overlap, its tokens rise, and it guards a key of another range.
+pub fn locks_guard_other_ranges(mut random: Rng, trace: Trace) {
+    let keys = [b"count".to_vec(), locks::COUNT.encode_key(&0), locks::COUNT.encode_key(&1)].into();
+    let (mut programs, observer) = (growing(&mut random, trace, keys), locks::Observer::default());
+    disturb(&mut programs, &mut random, |programs, machine, _| observer.begin(programs, machine));
+    observer.end(&mut programs);
+    end(programs);
+}
+
+type Rows = BTreeMap<(u8, u8), u64>;
+
+#[derive(Default)]
+struct Observed {
+    /// The last count of each machine that was acknowledged.
+    counts: [u64; NODES],
+    /// What the watcher of each machine has seen, and its stored cursor.
+    watched: [(Rows, Vec<u8>); NODES],
+    is_over: bool,
+}
+
+/// The program of one machine.
+#[derive(Clone)]
+struct Counter {
+    observed: Arc<Mutex<Observed>>,
+    machine: u8,
+    map: Map,
+    tasks: Tasks,
+}
+
+fn row(count: u64) -> Vec<u8> {
+    COUNTS.encode_value(&count).expect("a number is encoded")
+}
+
+fn count_boundaries() -> Vec<Vec<u8>> {
+    let rows = (0..2).flat_map(|side| (0..3).map(move |machine| (side, machine)));
+    rows.flat_map(|(side, machine)| {
+        [COUNTS.encode_key(&(side, machine)), LEASED.encode_key(&(side, machine, 0))]
+    })
+    .collect()
+}
+
+impl Counter {
+    fn of(programs: &mut Programs, machine: usize, observed: &Arc<Mutex<Observed>>) -> Counter {
+        let (map, tasks) = (Map::new(programs.group(machine)), programs.tasks[machine].clone());
+        Counter { observed: Arc::clone(observed), machine: u8::try_from(machine).expect("three"), map, tasks }
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().expect("a failed check ends the script")
+    }
+
+    async fn pause(&self, millis: u64) {
+        self.tasks.until(self.tasks.now() + Duration::from_millis(millis)).await;
+    }
+
+    /// An even count goes into both rows.
+    fn batch(&self, count: u64) -> Batch {
+        let batch = Batch::new().put(COUNTS.encode_key(&(0, self.machine)), row(count));
+        if count.is_multiple_of(2) {
+            batch.put(COUNTS.encode_key(&(1, self.machine)), row(count / 2))
+        } else {
+            batch
+        }
+    }
+
+    /// Counts by commands with ids, and repeats older ones, which must change nothing.
+    async fn count(self, mut random: Rng) {
+        let (own, mut revisions) = (usize::from(self.machine), [0; 2]);
+        let mut tried = u64::MAX;
+        // Half of the ids lie in the range of the first row.
+        let place =
+            |count: u64| if count % 4 < 2 { COUNTS.encode_key(&(0, self.machine)) } else { Vec::new() };
+        let once =
+            |count: u64| self.batch(count).once([place(count), format!("{own} {count}").into()].concat());
+        while !self.observed().is_over {
+            let count = self.observed().counts[own] + 1;
+            let (is_dated, is_repeated) = (random.bool(), std::mem::replace(&mut tried, count) != count - 1);
+            let written = if is_dated {
+                self.map.write(once(count)).await
+            } else {
+                self.map.commit(once(count)).await.map(|_| None)
+            };
+            let Ok(written) = written else {
+                self.pause(50).await;
+                continue;
+            };
+            self.observed().counts[own] = count;
+            if random.bool() {
+                self.read_in_transaction(count).await;
+            }
+            for side in 0..2 {
+                let Ok((value, at)) =
+                    self.map.get_with_revision(COUNTS.encode_key(&(side, self.machine))).await
+                else {
+                    continue;
+                };
+                let wanted = Some(count / (1 + u64::from(side))).filter(|count| *count > 0).map(row);
+                require!(
+                    value == wanted,
+                    CHECK,
+                    "row {side} of machine {own} has {value:?} after the count {count}"
+                );
+                let last = std::mem::replace(&mut revisions[usize::from(side)], at);
+                let is_changed = side == 0 || count.is_multiple_of(2);
+                require!(
+                    at > last || at == last && !is_changed,
+                    CHECK,
+                    "a key has the revision {at} after {last}"
+                );
+                // An earlier try may have been applied without a common revision.
+                let is_named = !is_changed || is_repeated || written.is_none_or(|own| own == at);
+                require!(is_named, CHECK, "the revision {written:?} was written, and {at} is read");
+            }
+            let _applied_before = self.map.commit(once(random.u64(1..=count))).await;
+            self.pause(random.u64(..60)).await;
+        }
+    }
+
+    /// A transaction that reads one range sees an acknowledged count, also if its commit has not got there yet.
+    async fn read_in_transaction(&self, count: u64) {
+        let key = (1, self.machine);
+        let read = self.map.transact(async |tx| tx.table(COUNTS).get(&key).await).await;
+        require!(
+            read.iter().all(|read| read.unwrap_or(0) == count / 2),
+            CHECK,
+            "{read:?} is read after the count {count}"
+        );
+    }
+
+    /// Sees each count once, in its order. It pauses, and goes on from its stored cursor.
+    async fn watch(self, mut random: Rng) -> Result<(), MapError> {
+        let own = usize::from(self.machine);
+        loop {
+            let cursor = self.observed().watched[own].1.clone();
+            let mut updates =
+                self.map.watch_from(COUNTS.encode_prefix(&()), &Cursor::try_from(cursor).expect("a cursor"));
+            for _ in 0..random.u8(1..) {
+                let update = updates.recv().await?;
+                let (seen, cursor) = &mut self.observed().watched[own];
+                for (key, count) in update.rows(COUNTS)? {
+                    let last = seen.insert(key, count.unwrap_or(0)).unwrap_or(0);
+                    require!(
+                        count == Some(last + 1),
+                        CHECK,
+                        "machine {own} sees {count:?} after {last} in {key:?}"
+                    );
+                }
+                *cursor = update.cursor.into();
+            }
+            self.pause(random.u64(..1500)).await;
+        }
+    }
+
+    /// Puts leased keys, which are gone when their lease is revoked. Some leases end by their time instead.
+    async fn lease(&self, random: &mut Rng) -> Result<(), MapError> {
+        let lease = self.map.lease(Duration::from_secs(3)).await?;
+        let keys = [0, 1].map(|side| LEASED.encode_key(&(side, self.machine, lease.id())));
+        for key in &keys {
+            self.map.put_leased(key.clone(), LEASED.encode_value(&())?, &lease).await?;
+        }
+        self.pause(random.u64(..1000)).await;
+        let is_there = self.map.get(&keys[1]).await?.is_some();
+        require!(is_there || lease.is_lost(), CHECK, "a key has gone before its lease");
+        if random.bool() {
+            lease.abandon();
+            return Ok(());
+        }
+        lease.revoke().await?;
+        for key in &keys {
+            require!(self.map.get(key).await?.is_none(), CHECK, "a key has outlived its revoked lease");
+        }
+        Ok(())
+    }
+
+    fn begin_watch(&self, random: &mut Rng) {
+        let (own, random) = (self.clone(), random.fork());
+        self.tasks.spawn(async move {
+            let ended = own.watch(random).await;
+            require!(
+                ended == Err(ringraft::QueryError::Dead.into()),
+                CHECK,
+                "a watch has ended with {ended:?}"
+            );
+        });
+    }
+}
+
+fn begin_counts(programs: &mut Programs) -> Counter {
+    let counter = Counter::of(programs, 0, &Arc::default());
+    let cursor =
+        programs.find("a snapshot", |programs| programs.finish(0, counter.map.snapshot()).ok()).cursor();
+    counter.observed().watched.iter_mut().for_each(|(_, own)| *own = cursor.clone().into());
+    counter
+}
+
+fn await_watchers(programs: &mut Programs, counter: &Counter) {
+    counter.observed().is_over = true;
+    programs.find("the watchers", |_| {
+        let Observed { counts, watched, .. } = &*counter.observed();
+        let has_all = |seen: &Rows| {
+            let at = |side, machine| seen.get(&(side, machine)).copied().unwrap_or(0);
+            (0..).zip(counts).all(|(machine, count)| at(0, machine) >= *count && at(1, machine) >= count / 2)
+        };
+        watched.iter().all(|(seen, _)| has_all(seen)).then_some(())
+    });
+}
+
+/// Watches miss and repeat nothing, ids stay used, and the keys of leases go, in whichever range they are by then.
+pub fn watches_ids_and_leases_follow_their_keys(mut random: Rng, trace: Trace) {
+    let mut programs = growing(&mut random, trace, count_boundaries());
+    let first = begin_counts(&mut programs);
+    disturb(&mut programs, &mut random, |programs, machine, random| {
+        let (counter, mut own) = (Counter::of(programs, machine, &first.observed), random.fork());
+        counter.begin_watch(random);
+        counter.tasks.spawn(counter.clone().count(random.fork()));
+        counter.tasks.clone().spawn(async move {
+            while !counter.observed().is_over {
+                let _tried_again = counter.lease(&mut own).await;
+                counter.pause(50).await;
+            }
+        });
+    });
+    await_watchers(&mut programs, &first);
+    let map = Map::new(programs.group(0));
+    programs.find("the end of all leases", |programs| {
+        programs.pass(500_000);
+        let left = programs.finish(0, map.page(ringraft::Prefix::new(LEASED.encode_prefix(&())), 1));
+        left.is_ok_and(|left| left.is_empty()).then_some(())
+    });
+    end(programs);
+}
+
+/// Programs await no answer before their next write. None fails, and those of one key keep their order.
+pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
+    let mut programs = growing(&mut random, trace, count_boundaries());
+    let first = begin_counts(&mut programs);
+    for machine in 0..NODES {
+        let counter = Counter::of(&mut programs, machine, &first.observed);
+        counter.begin_watch(&mut random);
+        counter.tasks.clone().spawn(async move {
+            for round in (0..).take_while(|_| !counter.observed().is_over) {
+                let mut answers = Vec::new();
+                for count in 8 * round + 1..=8 * round + 8 {
+                    answers.push(counter.map.commit(counter.batch(count)));
+                    counter.pause(5).await;
+                }
+                for answer in answers {
+                    let answer = answer.await;
+                    require!(answer == Ok(true), CHECK, "a write has ended with {answer:?}");
+                }
+                counter.observed().counts[machine] = 8 * round + 8;
+            }
+        });
+    }
+    programs.pass(12_000_000);
+    await_watchers(&mut programs, &first);
+    end(programs);
+}
