@@ -81,6 +81,8 @@ enum Table {
     Memory,
     /// The map as a storage backend, beside fjall and redb.
     Map,
+    /// A growing map on eight shards over one, and its transactions over two ranges. Needs root and cgroups v1.
+    Ranges,
 }
 
 impl Table {
@@ -120,6 +122,7 @@ impl Table {
             Table::Fifty => growth::fifty(lab),
             Table::Memory => memory::measure(lab),
             Table::Map => map::measure(lab),
+            Table::Ranges => map::ranges::measure(lab),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The map beside fjall and redb, with random keys of 16 bytes and values of 100. Every commit is synced.
 
 mod ours;
+pub(super) mod ranges;
 mod theirs;
 
 use std::ops::Range;

@@ -1,0 +1,113 @@
+//! A growing map: its rate on eight shards over one, and the cost of a transaction over two ranges.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ringraft::{Engine, Map, MapError, wait};
+
+use super::{CELL_TIME, PUTS, cell, pair};
+use crate::host;
+use crate::peers::tables::control_group::ControlGroup;
+use crate::peers::tables::figures::Figures;
+use crate::peers::tables::lab::Lab;
+
+const KEYS: u64 = 100_000;
+/// The time for which the map may split by itself before its rate counts.
+const SPLIT_TIME: Duration = Duration::from_secs(60);
+const PERCENT_OF_CORE: u32 = 8;
+/// The transfers in flight, each between two accounts of its own.
+const TRANSFERS: u8 = 32;
+
+/// One node. Its directory goes last.
+struct Node {
+    engine: Engine,
+    _limits: Vec<ControlGroup>,
+    _dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn start(lab: &Lab<'_>, shards: u16) -> Result<Node> {
+        let dir = tempfile::tempdir_in(lab.dir)?;
+        let address = ([127, 0, 0, 1], testkit::process::free_ports(shards)).into();
+        let engine = Engine::embedded(1, dir.path()).peer(1, address).shards(shards).start(Map::machine)?;
+        engine.ready_blocking(SPLIT_TIME)?;
+        Ok(Node { engine, _limits: Vec::new(), _dir: dir })
+    }
+
+    fn held(self) -> Result<Node> {
+        let hold = |shard| {
+            let thread = host::thread_named(std::process::id(), &format!("ringraft-1-{shard}"))?;
+            ControlGroup::hold_thread(thread, PERCENT_OF_CORE)
+        };
+        Ok(Node { _limits: (0..self.engine.shards()).map(hold).collect::<Result<_>>()?, ..self })
+    }
+}
+
+/// Puts random keys for a time, and returns their number.
+fn put(map: &Map, time: Duration) -> Result<u64> {
+    let (began, mut open, mut count) = (Instant::now(), VecDeque::new(), 0);
+    while began.elapsed() < time {
+        let (key, value) = pair(fastrand::u64(..KEYS));
+        open.push_back(map.put(key, value));
+        open.drain(..open.len().saturating_sub(4 * PUTS)).try_for_each(|answer| answer.wait())?;
+        count += 1;
+    }
+    open.into_iter().try_for_each(|answer| answer.wait())?;
+    Ok(count)
+}
+
+/// Makes transfers from the accounts under `a` to those under a letter, and returns their number.
+fn transfer(map: &Map, letter: u8) -> Result<u64> {
+    let began = Instant::now();
+    let one = async |number: u8| {
+        let mut count = 0;
+        while began.elapsed() < CELL_TIME {
+            map.transact(async |tx| {
+                for key in [[b'a', number], [letter, number]] {
+                    let balance = tx.get(key).await?.map_or(0, |old| old[0]);
+                    tx.put(key, [balance.wrapping_add(1)]);
+                }
+                Ok::<_, MapError>(())
+            })
+            .await?;
+            count += 1;
+        }
+        Ok::<u64, MapError>(count)
+    };
+    Ok(wait(futures_util::future::try_join_all((0..TRANSFERS).map(one)))?.into_iter().sum())
+}
+
+pub(in crate::peers::tables) fn measure(lab: &Lab<'_>) -> Result<Figures> {
+    let mut figures = Figures::default();
+    let puts = |side: usize| {
+        let node = Node::start(lab, [1, 8][side])?.held()?;
+        wait(node.engine.grow_map())?;
+        let map = node.engine.map()?;
+        put(&map, [CELL_TIME, SPLIT_TIME.mul_f64(lab.scope.scale)][side])?;
+        Ok((cell("puts", || put(&map, 2 * CELL_TIME))?.1, node.engine.map_ranges().len()))
+    };
+    for [(one, _), (eight, ranges)] in lab.in_turns(puts)? {
+        figures.note("puts a second on 1 shard", one);
+        figures.note("on 8 shards, after a minute", eight);
+        figures.note("the ratio of these", eight / one);
+        figures.note("the ranges by then", ranges as f64);
+    }
+    for _ in 0..lab.scope.rounds {
+        let node = Node::start(lab, 2)?;
+        let (engine, map) = (&node.engine, node.engine.map()?);
+        let cpu_us = |letter| cell("transfers", || transfer(&map, letter)).map(|(.., cpu_us)| cpu_us);
+        figures.note("µs of CPU for a transfer in a map that does not grow", cpu_us(b'b')?);
+        wait(engine.grow_map())?;
+        wait(engine.split_map(b"m"))?;
+        ensure!(
+            testkit::poll::until(Instant::now() + SPLIT_TIME, || engine.map_ranges().len() > 1),
+            "the split does not end"
+        );
+        let [within, between] = [cpu_us(b'b')?, cpu_us(b'z')?];
+        figures.note("within one range", within);
+        figures.note("between two ranges", between);
+        figures.note("the ratio of these two", between / within);
+    }
+    Ok(figures)
+}
