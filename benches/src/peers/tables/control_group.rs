@@ -63,6 +63,9 @@ impl ControlGroup {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
+        // The kernel's workers of a ring outlive the thread of this process that has made them.
+        let left = std::fs::read_to_string(self.0.join("tasks")).unwrap_or_default();
+        left.lines().for_each(|thread| drop(std::fs::write(self.0.with_file_name("tasks"), thread)));
         if let Err(error) = std::fs::remove_dir(&self.0) {
             eprintln!("{} stays: {error}", self.0.display());
         }
