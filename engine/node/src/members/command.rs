@@ -81,7 +81,7 @@ pub enum Command {
     FirstPasswords(Vec<Password>),
     /// Changes which nodes hold the groups, in a cluster that began with `founded` of them. Needs [`crate::base::level::PLACING`].
     Placing { founded: u16, change: PlacingChange },
-    /// Carries out a command that [splits](Command::splits_at), and has `extractor` found the new group. Needs `EXTRACTS`.
+    /// Carries out a command that splits, and has `extractor` found the new group. Needs `EXTRACTS`.
     SplitByFiles { extractor: NodeId, split: Box<Command> },
 }
 

@@ -57,7 +57,7 @@ pub enum TableChange {
     Founded { group: GroupId },
     /// Retires the unfounded group, and makes an empty one in its place, on the same shard of a node with `shards`.
     Refound { group: GroupId, shards: u16 },
-    /// Lets the map in the only group [grow](super::bounds). Needs `GROWING`, as do the next two.
+    /// Lets the map in the only group grow. Needs `GROWING`, as do the next two.
     Grow,
     /// Makes a new group for the keys of such a map from `key` to the end of their range.
     SplitAtKey { key: Vec<u8>, shards: u16 },

@@ -23,6 +23,8 @@ use crate::transactions::{Link, MALFORMED, StepId, Trouble};
 const STEP_PIECES: u64 = 32;
 /// The records of a round. The clients of the target group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
+/// The time of such a round at the least pace. A round of a map that has taken longer makes the next one as many times as large.
+const ROUND_TIME: Duration = Duration::from_millis(8);
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
 /// piece.
 const CATCHING_ROUNDS: u32 = 24;
@@ -295,6 +297,7 @@ impl Mover<'_> {
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
         while copying != Copying::Step || catching < CATCHING_ROUNDS {
             self.rounds[0] += 1;
+            let began = self.link.now();
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
             let (left, records) = Left::split(&answer).ok_or(MALFORMED)?;
@@ -311,7 +314,16 @@ impl Mover<'_> {
             }
             match left {
                 Left::Nothing => break,
-                Left::Unsent if catching == 0 && !is_locked => self.keep_pace(records.len()).await,
+                Left::Unsent if catching == 0 && !is_locked => {
+                    // A map's range moves in one step, which small rounds would never end behind the queue of a busy shard.
+                    if self.table.bounds.is_some() {
+                        let count =
+                            self.link.now().saturating_sub(began).as_millis() / ROUND_TIME.as_millis();
+                        bytes = (ROUND_BYTES * usize::from(u8::try_from(count).unwrap_or(u8::MAX).max(1)))
+                            .min(bytes_max);
+                    }
+                    self.keep_pace(records.len()).await
+                }
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
             }
         }
