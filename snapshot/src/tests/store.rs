@@ -185,6 +185,7 @@ fn landmarks_divide_the_keys_of_files_and_memory_by_size() {
         if number == 5999 {
             assert!((key(2500)..key(3500)).contains(&middle(&group.store, b"")));
             group.flush();
+            group.maintain(1000);
         }
     }
     group.serve(|store| store.get(&key(0)).map(drop));

@@ -454,7 +454,7 @@ mod tests {
     #[test]
     fn verdicts_are_no_errors_of_resp() {
         let known: Vec<Verdict> = (0..=255).filter_map(Verdict::from_byte).collect();
-        assert_eq!(known.len(), 14);
+        assert_eq!(known.len(), 15);
         assert!(known.iter().all(|verdict| (*verdict as u8) < 32));
     }
 }

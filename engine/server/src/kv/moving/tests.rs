@@ -108,7 +108,7 @@ fn keys(kv: &Kv) -> [usize; 2] {
 
 #[test]
 fn a_flush_before_the_survey_is_not_sent_behind_the_extract() {
-    let mut giver = group(0..SLOT_COUNT);
+    let mut giver = group(0..SLOT_COUNT).at_level(4);
     ["SET d 0", "SELECT 1", "SET d 1"].into_iter().for_each(|line| drop(giver.line(line)));
     let give = Move::Give { version: RangeVersion::FIRST, slots: UPPER, with_keyless: false };
     assert_eq!(ask(&mut giver.groups[0], 1, &give), YES);
