@@ -71,7 +71,8 @@ impl Observer {
 
     /// Sees each count once, with rising tokens. It goes on where the machine's last program has ended.
     async fn watch(self, machine: usize, map: Map) {
-        let mut watch = map.watch(COUNT.encode_prefix(&()), self.get().watched[machine].0);
+        // Only a watch within one range goes on from a revision without repeating a change.
+        let mut watch = map.watch(COUNT.encode_key(&0), self.get().watched[machine].0);
         while let Ok(event) = watch.recv().await {
             let row = COUNT.decode_value(event.changes[0].1.as_deref().unwrap_or_default()).expect("a row");
             let (_, last) = std::mem::replace(&mut self.get().watched[machine], (event.revision, row));
