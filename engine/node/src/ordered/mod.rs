@@ -85,6 +85,9 @@ struct Range {
     entry: EntryId,
 }
 
+/// How the store deletes the ranges of an entry. Most entries have none.
+type Deletions = Option<Box<Changes>>;
+
 /// A store without the bytes in front of its values, and the steps that the present call has taken.
 struct Values(Store, Cell<u32>);
 
@@ -186,22 +189,26 @@ impl<M: Machine> Ordered<M> {
     }
 
     /// Runs an entry, and finds how the store deletes its ranges. Nothing changes.
-    fn run<'b>(&self, id: EntryId, command: &'b [u8]) -> Result<(Effect<'b>, Changes), Halt> {
+    #[inline]
+    fn run<'b>(&self, id: EntryId, command: &'b [u8]) -> Result<(Effect<'b>, Deletions), Halt> {
         self.run_as((id, None), command)
     }
 
     /// The same for a command that may have a revision in common with other ranges.
+    #[inline]
     fn run_as<'b>(
         &self,
         id: (EntryId, Option<u64>),
         command: &'b [u8],
-    ) -> Result<(Effect<'b>, Changes), Halt> {
+    ) -> Result<(Effect<'b>, Deletions), Halt> {
         let effect = self.runner.run_as(self.keys(), id, command, self.versions())?;
+        if effect.writes.cleared.is_empty() {
+            return Ok((effect, None));
+        }
         let cleared = self.deleted_ranges(&effect.writes)?;
-        Ok((effect, cleared))
+        Ok((effect, Some(Box::new(cleared))))
     }
 
-    #[inline]
     fn deleted_ranges(&self, writes: &Writes) -> Result<Changes, NotYet> {
         let mut cleared = Changes::default();
         for (start, end) in &writes.cleared {
@@ -222,14 +229,16 @@ impl<M: Machine> Ordered<M> {
 
     /// Makes the changes of an entry that has run.
     #[inline]
-    fn make(&mut self, id: EntryId, (mut effect, cleared): (Effect<'_>, Changes)) {
+    fn make(&mut self, id: EntryId, (mut effect, cleared): (Effect<'_>, Deletions)) {
         self.before_change();
         self.sample_changes(&effect);
         if self.range.is_some() {
             self.note_for_range(&effect);
         }
-        cleared.commit(&mut self.store.0, id.index);
-        for (key, value) in std::mem::take(&mut effect.writes.keys) {
+        if let Some(cleared) = cleared {
+            cleared.commit(&mut self.store.0, id.index);
+        }
+        while let Some((key, value)) = effect.writes.keys.pop_first() {
             self.store.write(&key, &[VALUE], value.as_deref());
         }
         let revision = effect.revision();
