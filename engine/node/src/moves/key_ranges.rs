@@ -41,10 +41,9 @@ impl Cargo for MapKeys {
     ) -> Result<Vec<u8>, Trouble> {
         let (source, target, id) = (standing_of(source)?, standing_of(target)?, mover.id);
         let keys = mover.table.moving_keys().filter(|_| !slots.is_empty()).unwrap_or(Span::NONE);
-        let last = if runtime::mutant!("growing.revisions_fall") { 0 } else { source.revision };
         let cutover = Cutover {
             inflow: Inflow { attempt: (id.age_ms, id.nonce), keys, round: mover.rounds[1] },
-            revision: next_revision(last.max(target.revision), id.age_ms),
+            revision: next_revision(source.revision.max(target.revision), id.age_ms),
             source,
         };
         let mut change = vec![CUTOVER];

@@ -229,9 +229,6 @@ impl<M: Machine> Guarded for Ordered<M> {
         Intent::Claims(match Request::<M>::decode(request) {
             Request::Command(command, id) => claim_of(request::footprint::<M>(&command, id)),
             Request::Query(query) => shared(M::footprint_of_query(&query)),
-            Request::Snapshot(SnapshotQuery::Open) if runtime::mutant!("growing.snapshot_passes_locks") => {
-                return Intent::Passes(Passage::Free);
-            }
             Request::Snapshot(SnapshotQuery::Open | SnapshotQuery::Revision) => {
                 Claim { is_shared: true, ..Claim::whole() }
             }
