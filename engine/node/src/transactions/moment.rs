@@ -25,7 +25,7 @@ const HELD_MAX: Duration = Duration::from_millis(500);
 /// The pause between two looks at the flushes that are under way, and between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Who takes a moment.
+/// The transaction, the client and the store of a moment.
 pub struct Taker<'t> {
     /// Its transaction.
     pub link: &'t Link,

@@ -164,7 +164,7 @@ pub(super) fn placing(turn: &Turn, members: &Members, former: Option<&Former>) -
             record.member(turn.node()).is_some_and(|own| own.incarnation == settings.incarnation);
         settings.has_default_replicas && settings.born >= PLACING.needs && is_founder
     });
-    // A growing map spreads over the nodes, whoever has founded its cluster.
+    // A growing map gets the default number of replicas in any cluster.
     let of_map = turn
         .directory
         .has_growing_map

@@ -1,4 +1,4 @@
-//! The splits among the requests of group 0. Its leader judges them here, whoever has asked for them.
+//! The splits among the requests of group 0: its leader checks the room for each, and names the extractor.
 
 use runtime::Disk;
 
