@@ -25,7 +25,7 @@ const ROOM_TIMES: u64 = 2;
 
 /// The result of a job.
 pub(in crate::shard) enum Written<D: Disk> {
-    /// A slice of so many bytes.
+    /// The extract after one slice of its writing, and the bytes of that slice.
     Slice(Box<Extract<D>>, u64),
     /// The whole extract, which is open in a new machine.
     All(Machine, Manifest, Vec<Guard>),
