@@ -23,7 +23,7 @@ use crate::transactions::{Link, MALFORMED, StepId, Trouble};
 const STEP_PIECES: u64 = 32;
 /// The records of a round. The clients of the target group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
-/// The time of such a round at the least pace. A round of a map that has taken longer makes the next one as many times as large.
+/// The time of such a round at the least pace.
 const ROUND_TIME: Duration = Duration::from_millis(8);
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
 /// piece.
@@ -83,6 +83,12 @@ pub(super) enum Copying {
     All,
     /// All that is left.
     Locked,
+}
+
+/// The size of the next round, if the last one has taken `elapsed`. Small rounds would never end a move behind the queue of a busy shard.
+fn round_bytes_after(elapsed: Duration) -> usize {
+    let count = u8::try_from(elapsed.as_millis() / ROUND_TIME.as_millis()).unwrap_or(u8::MAX);
+    ROUND_BYTES * usize::from(count.max(1))
 }
 
 /// Takes the next step of the table's order.
@@ -315,13 +321,7 @@ impl Mover<'_> {
             match left {
                 Left::Nothing => break,
                 Left::Unsent if catching == 0 && !is_locked => {
-                    // A map's range moves in one step, which small rounds would never end behind the queue of a busy shard.
-                    if self.table.bounds.is_some() {
-                        let count =
-                            self.link.now().saturating_sub(began).as_millis() / ROUND_TIME.as_millis();
-                        bytes = (ROUND_BYTES * usize::from(u8::try_from(count).unwrap_or(u8::MAX).max(1)))
-                            .min(bytes_max);
-                    }
+                    bytes = round_bytes_after(self.link.now().saturating_sub(began)).min(bytes_max);
                     self.keep_pace(records.len()).await
                 }
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
