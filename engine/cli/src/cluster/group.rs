@@ -35,7 +35,7 @@ pub(crate) struct GroupArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List the groups in the order of their slots, and the move that is under way
+    /// List the groups in the order of their slots or keys, and the move that is under way
     #[command(alias = "list")]
     Ls {
         /// Print JSON
@@ -44,7 +44,7 @@ enum Action {
         #[command(flatten)]
         target: Target,
     },
-    /// Give the upper slots of a group to a new group, in the background
+    /// Give the upper slots of a group, or the upper keys of a range of a map, to a new group, in the background
     Split {
         /// The group. A map finds it by `--at`
         #[arg(required_unless_present = "at")]
@@ -55,11 +55,11 @@ enum Action {
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// Give all slots of a group to its neighbour, in the background, and remove the group
+    /// Give all slots or keys of a group to its neighbour, in the background, and remove the group. Of two ranges of a map the upper one goes
     Merge {
         /// The group that goes
         group: u32,
-        /// The group whose slots come just before or after
+        /// The group whose slots or keys come just before or after
         into: u32,
         #[command(flatten)]
         waiting: Waiting,

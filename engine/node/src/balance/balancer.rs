@@ -1,5 +1,8 @@
 //! From findings to commands of group 0: how long a finding must hold, and the trial that follows a split.
 //!
+//! A busy map splits in *waves*: all of its splits that are due follow each other under one trial, and a trial that shows a clear gain
+//! begins the next wave at once. One split of several busy ranges gains nothing, as the others still hold the programs back.
+//!
 //! A new leader of group 0 begins with no reports, which only delays its commands. What must outlive a leader is a
 //! [setting of the members](crate::members::Trial).
 
@@ -10,7 +13,7 @@ use std::time::Duration;
 
 use raft::{GroupId, NodeId, Time};
 
-use super::findings::{Facts, Finding, Strain, findings};
+use super::findings::{Facts, Finding, Slots, Strain, findings};
 use super::planner::{Leave, Outlook, Planner};
 use super::report::{Report, interval};
 use crate::members::{Command, Members, Table, TableChange, Trial};
@@ -29,6 +32,8 @@ const HELD_FOR: Duration = Duration::from_secs(10);
 /// With less CPU the load has gone.
 const RATE_PERCENT_MIN: u64 = 95;
 const USED_PERCENT_MIN: u64 = 90;
+/// A wave has a clear gain from this percentage of the requests on.
+const GAIN_PERCENT_MIN: u64 = 120;
 
 /// Gives the bytes of a group's keys.
 pub(crate) type Sizes<'s> = &'s dyn Fn(GroupId) -> u64;
@@ -80,6 +85,14 @@ impl Finding {
         !matches!(self, Finding::Hindered { .. })
     }
 
+    /// The group that is to split, if that is a busy range of a map.
+    fn busy_range(&self) -> Option<GroupId> {
+        match *self {
+            Finding::Split { group, strain: Strain::Busy { .. }, slots: Slots::Shares, .. } => Some(group),
+            _ => None,
+        }
+    }
+
     fn subject(&self) -> Subject {
         match *self {
             Finding::Split { group, .. } => Subject::Split(group),
@@ -112,6 +125,8 @@ pub(crate) struct Balancer {
     rests_until: Time,
     /// The last split of each range of a growing map.
     tried: BTreeMap<GroupId, Tried>,
+    /// The splits of the present wave that are still to come, each with the slots that its group had.
+    wave: VecDeque<(Finding, Range<u16>)>,
     pub(crate) findings: Vec<Lasting>,
     pub(crate) planner: Planner,
 }
@@ -153,7 +168,7 @@ impl Balancer {
 
     /// Judges the reports, and returns the commands for group 0 in their order.
     pub(crate) fn review(&mut self, now: Time, basis: &Basis<'_>) -> Vec<Command> {
-        let &Basis { members, table, sizes, hold_time, group_bytes_max, .. } = basis;
+        let &Basis { members, table, hold_time, .. } = basis;
         if self.table.is_none_or(|(version, _)| version != table.version) {
             (self.table, self.rests_until) = (Some((table.version, now)), now);
             self.reports.clear();
@@ -165,37 +180,47 @@ impl Balancer {
             // The other merges have waited long enough when this move ends.
             self.findings.retain(|lasting| matches!(lasting.finding, Finding::Merge { .. }));
         }
-        let loads = match pause {
-            None | Some(Pause::Trial) if now >= self.rests_until => self.loads(),
-            _ => return Vec::new(),
-        };
-        let commands = match members.trial() {
-            Some(_) if self.table.is_some_and(|(_, since)| now < since + hold_time.max(TRIAL_MIN)) => {
-                Vec::new()
+        if matches!(pause, Some(Pause::Members | Pause::Tool)) || !self.is_on(members) {
+            self.wave.clear();
+        }
+        let commands = match pause {
+            _ if now < self.rests_until => Vec::new(),
+            Some(Pause::Reports(_) | Pause::Trial) if !self.wave.is_empty() => {
+                self.go_on_with_wave(now, basis)
             }
-            Some(trial) => self.judge(trial, &loads, basis),
-            None => {
-                let undone = &members.undone();
-                self.follow(
-                    now,
-                    basis,
-                    findings(&Facts {
-                        ranges: &table.ranges,
-                        placing: &table.placing,
-                        sizes,
-                        are_ranges: table.bounds.is_some(),
-                        group_bytes_max,
-                        undone,
-                        loads: &loads,
-                    }),
-                );
-                self.act(now, &loads, basis)
-            }
+            None | Some(Pause::Trial) => self.weigh_loads(now, basis),
+            Some(_) => Vec::new(),
         };
         if !commands.is_empty() {
             self.rests_until = now + interval(hold_time) * MISSED_MAX;
         }
         commands
+    }
+
+    /// The commands that follow from the reports of all nodes.
+    fn weigh_loads(&mut self, now: Time, basis: &Basis<'_>) -> Vec<Command> {
+        let (&Basis { members, table, hold_time, .. }, loads) = (basis, self.loads());
+        let Some(trial) = members.trial() else {
+            self.follow(now, basis, &loads);
+            return self.act(now, &loads, basis);
+        };
+        if table.bounds.is_some() && 100 * sums(&loads).0 >= GAIN_PERCENT_MIN * trial.rate {
+            self.follow(now, basis, &loads);
+            let busy = self.findings.iter_mut().filter(|lasting| lasting.finding.busy_range().is_some());
+            busy.for_each(|lasting| lasting.due = now);
+            return [Trial::end()].into_iter().chain(self.act(now, &loads, basis)).collect();
+        }
+        let is_over = self.table.is_none_or(|(_, since)| now >= since + hold_time.max(TRIAL_MIN));
+        if is_over { self.judge(trial, &loads, basis) } else { Vec::new() }
+    }
+
+    /// Orders the next split of the wave whose group is as it was.
+    fn go_on_with_wave(&mut self, now: Time, basis: &Basis<'_>) -> Vec<Command> {
+        self.wave.retain(|(finding, slots)| {
+            basis.members.trial().is_some()
+                && finding.busy_range().is_some_and(|group| basis.table.ranges.slots(group) == *slots)
+        });
+        self.wave.pop_front().map_or_else(Vec::new, |(finding, _)| self.carry_out(now, finding, basis))
     }
 
     /// The commands that move replicas and leaders in a placed cluster.
@@ -228,12 +253,17 @@ impl Balancer {
     }
 
     /// Takes new findings in place of the last ones. One that has held keeps its time.
-    fn follow(
-        &mut self,
-        now: Time,
-        &Basis { hold_time, reclaim_after, .. }: &Basis<'_>,
-        found: Vec<Finding>,
-    ) {
+    fn follow(&mut self, now: Time, basis: &Basis<'_>, loads: &[(NodeId, Report)]) {
+        let &Basis { members, table, sizes, hold_time, group_bytes_max, reclaim_after, .. } = basis;
+        let found = findings(&Facts {
+            ranges: &table.ranges,
+            placing: &table.placing,
+            sizes,
+            slots: if table.bounds.is_some() { Slots::Shares } else { Slots::OfHashes },
+            group_bytes_max,
+            undone: &members.undone(),
+            loads,
+        });
         let before: BTreeMap<Subject, Lasting> =
             self.findings.drain(..).map(|lasting| (lasting.finding.subject(), lasting)).collect();
         let mut subjects = std::collections::BTreeSet::new();
@@ -252,8 +282,7 @@ impl Balancer {
 
     /// Logs the findings that are due, and carries out the first that can be.
     fn act(&mut self, now: Time, loads: &[(NodeId, Report)], basis: &Basis<'_>) -> Vec<Command> {
-        let &Basis { members, table, founded, sizes, group_bytes_max, .. } = basis;
-        let is_on = self.is_on(members);
+        let (table, is_on) = (basis.table, self.is_on(basis.members));
         self.tried.retain(|group, tried| table.ranges.slots(*group) == tried.slots);
         let rests = |finding| matches!(finding, Finding::Split { group, .. } if self.tried.get(&group).is_some_and(|tried| now < tried.until));
         let can_be_done = |lasting: &Lasting| {
@@ -270,9 +299,25 @@ impl Balancer {
             return Vec::new();
         };
         let finding = self.findings.remove(place).finding;
+        let others =
+            self.findings.iter().filter(|other| finding.busy_range().is_some() && can_be_done(other));
+        self.wave = others
+            .filter_map(|other| Some((other.finding, table.ranges.slots(other.finding.busy_range()?))))
+            .collect();
+        let (rate, used) = sums(loads);
+        let trial = match finding {
+            Finding::Split { at, strain: Strain::Busy { .. }, .. } => Some(Trial { at, rate, used }.begin()),
+            _ => None,
+        };
+        trial.into_iter().chain(self.carry_out(now, finding, basis)).collect()
+    }
+
+    /// The commands of a finding's move.
+    fn carry_out(&mut self, now: Time, finding: Finding, basis: &Basis<'_>) -> Vec<Command> {
+        let &Basis { members, table, founded, sizes, group_bytes_max, .. } = basis;
         tracing::info!("{finding}");
         match finding {
-            Finding::Split { group, at, shard, shards, strain } => {
+            Finding::Split { group, at, shard, shards, .. } => {
                 runtime::mark!("balance.split");
                 if table.bounds.is_some() {
                     let wait = self
@@ -282,12 +327,7 @@ impl Balancer {
                     self.tried
                         .insert(group, Tried { slots: table.ranges.slots(group), until: now + wait, wait });
                 }
-                let (rate, used) = sums(loads);
-                let trial = matches!(strain, Strain::Busy { .. }).then(|| Trial { at, rate, used }.begin());
-                trial
-                    .into_iter()
-                    .chain([Command::Table(TableChange::Split { founded, at, shards, shard: Some(shard) })])
-                    .collect()
+                vec![Command::Table(TableChange::Split { founded, at, shards, shard: Some(shard) })]
             }
             Finding::Merge { from, to, shared, .. } => {
                 runtime::mark!("balance.merge");
@@ -335,7 +375,7 @@ fn sums(loads: &[(NodeId, Report)]) -> (u64, u64) {
 impl fmt::Display for Pause {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Pause::Move => write!(out, "the end of the slot move"),
+            Pause::Move => write!(out, "the end of a split or merge"),
             Pause::Members => write!(out, "a node that joins or leaves"),
             Pause::Reports(node) => {
                 write!(out, "{WINDOW} reports of node {node} on the groups as they are now")

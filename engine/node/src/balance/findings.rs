@@ -40,8 +40,7 @@ pub(super) struct Facts<'f> {
     pub(super) ranges: &'f Ranges,
     pub(super) placing: &'f Placing,
     pub(super) sizes: Sizes<'f>,
-    /// The groups are ranges of a growing map, whose slots stand for shares of their work or size.
-    pub(super) are_ranges: bool,
+    pub(super) slots: Slots,
     /// A larger group is split.
     pub(super) group_bytes_max: u64,
     /// The ranges whose split was undone.
@@ -64,8 +63,19 @@ pub(crate) enum Hindrance {
     /// Each boundary that divides the work would cut at least this many percent of it.
     Cut(u64),
     OneSlot,
+    /// The work on a range of a map is on one key, or on rising keys.
+    OneKey,
     Undone,
     ManyGroups,
+}
+
+/// What the slots of a group are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Slots {
+    /// The hash slots of Redis's keys.
+    OfHashes,
+    /// Shares of the work or the size of a range of a growing map.
+    Shares,
 }
 
 /// Something that is uneven.
@@ -76,6 +86,7 @@ pub(crate) enum Finding {
         group: GroupId,
         strain: Strain,
         at: u16,
+        slots: Slots,
         shard: u16,
         shards: u16,
     },
@@ -170,8 +181,15 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     }));
     busy.sort_by_key(|(busy, ..)| std::cmp::Reverse(*busy));
     let groups = Vec::from_iter(facts.ranges.all());
-    let of_busy =
-        busy.into_iter().filter_map(|(_, node, shard, load)| survey.of_busy_shard(node, shard, &load.cores));
+    // The splits of a map come as one wave, in which each needs a shard of its own.
+    let mut targets = BTreeMap::new();
+    let of_busy = busy.into_iter().filter_map(|(_, node, shard, load)| {
+        let finding = survey.of_busy_shard(node, shard, &load.cores, &targets)?;
+        if let Finding::Split { group, shard, slots: Slots::Shares, .. } = finding {
+            targets.entry(group).or_insert(shard);
+        }
+        Some(finding)
+    });
     let of_large = groups.iter().filter_map(|group| survey.of_large_group(*group));
     of_busy
         .chain(of_large)
@@ -205,11 +223,21 @@ impl Survey<'_> {
             .map(|(group, work)| (*group, *work))
     }
 
-    fn of_busy_shard(&self, node: NodeId, shard: u16, cores: &[CoreLoad]) -> Option<Finding> {
+    /// `targets` are the shards that the splits of busier groups are to take.
+    fn of_busy_shard(
+        &self,
+        node: NodeId,
+        shard: u16,
+        cores: &[CoreLoad],
+        targets: &BTreeMap<GroupId, u16>,
+    ) -> Option<Finding> {
         let held = || self.on_shard(shard, cores).filter(|(group, _)| self.facts.placing.holds(*group, node));
         let (own, (group, _)) = (cores[usize::from(shard)], held().max_by_key(|(_, work)| *work)?);
         let room = |core: &CoreLoad| core.room.min(CoreLoad::WHOLE - core.busy);
-        let others = (0..).zip(cores).filter(|(other, _)| *other != shard);
+        let is_taken = |other: u16| {
+            targets.iter().any(|(of, target)| *target == other && self.facts.placing.holds(*of, node))
+        };
+        let others = (0..).zip(cores).filter(|(other, _)| *other != shard && !is_taken(*other));
         let roomiest = others.min_by_key(|(_, core)| (std::cmp::Reverse(room(core)), core.busy));
         let has_room = |(_, core): &(u16, &CoreLoad)| {
             100 * u32::from(room(core)) >= ROOM_PERCENT * u32::from(own.used) && 2 * core.busy < own.busy
@@ -258,7 +286,8 @@ impl Survey<'_> {
         cores: &[CoreLoad],
     ) -> Option<Finding> {
         let work = work_in(self.facts.loads, self.facts.ranges.slots(group));
-        let halves = self.facts.are_ranges && matches!(strain, Strain::Large { .. }) && work.slots.len() > 1;
+        let slots = self.facts.slots;
+        let halves = slots == Slots::Shares && matches!(strain, Strain::Large { .. }) && work.slots.len() > 1;
         (halves || work.samples.len() >= SAMPLES_MIN).then_some(())?;
         let covers = |undone: &Range<u16>| undone.start <= work.slots.start && work.slots.end <= undone.end;
         let split = || {
@@ -273,10 +302,13 @@ impl Survey<'_> {
                     Err(Hindrance::Undone)
                 }
                 () if self.beside(group) >= GROUPS_PER_SHARD_MAX * cores.len() => Err(Hindrance::ManyGroups),
-                () => Ok(Finding::Split { group, strain, at, shard, shards: shard_count(cores) }),
+                () => Ok(Finding::Split { group, strain, at, slots, shard, shards: shard_count(cores) }),
             }
         };
-        Some(split().unwrap_or_else(|by| Finding::Hindered { group, strain, by }))
+        Some(split().unwrap_or_else(|by| match (by, slots) {
+            (Hindrance::OneSlot, Slots::Shares) => Finding::Hindered { group, strain, by: Hindrance::OneKey },
+            _ => Finding::Hindered { group, strain, by },
+        }))
     }
 
     /// Whether a group should leave its nodes for those of a neighbour that shares its work. Their cores and disks must hold both
@@ -357,6 +389,9 @@ impl fmt::Display for Hindrance {
             Hindrance::OneSlot => {
                 write!(out, "nearly all of its work is on one key or hash tag, and a slot does not split")
             }
+            Hindrance::OneKey => {
+                write!(out, "nearly all of its work is on one key, or on keys that only rise")
+            }
             Hindrance::Undone => {
                 write!(out, "an earlier split was undone; `ringraft balance on` allows another")
             }
@@ -370,11 +405,12 @@ impl fmt::Display for Hindrance {
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Finding::Split { group, strain, at, shard, .. } => {
-                write!(
-                    out,
-                    "group {group} {strain}, so a new group on shard {shard} should take its slots from {at} on"
-                )
+            Finding::Split { group, strain, at, slots, shard, .. } => {
+                write!(out, "group {group} {strain}, so a new group on shard {shard} should take ")?;
+                match slots {
+                    Slots::OfHashes => write!(out, "its slots from {at} on"),
+                    Slots::Shares => write!(out, "its upper keys"),
+                }
             }
             Finding::Hindered { group, strain, by } => {
                 write!(out, "group {group} {strain}, and stays whole: {by}")

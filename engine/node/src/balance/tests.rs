@@ -6,11 +6,11 @@ use net::slot::SLOT_COUNT;
 use raft::{EntryId, GroupId, NodeId, Time};
 use runtime::CoreLoad;
 
-use super::findings::{Facts, Finding, Hindrance, findings};
+use super::findings::{Facts, Finding, Hindrance, Slots, findings};
 use super::*;
 use crate::app::traffic::{Sample, Traffic};
 use crate::base::placement::Placement;
-use crate::members::{Command, MemberState, Members, Node, PlacingChange, Table, TableChange};
+use crate::members::{Command, MemberState, Members, Node, PlacingChange, Table, TableChange, Trial};
 
 /// The requests a second that fill a core.
 const CAPACITY: u64 = 100_000;
@@ -128,6 +128,44 @@ fn load_spreads_until_no_core_is_too_busy_and_comes_to_rest() {
         model.pass(testkit::needs::size(600, 3600));
         assert_eq!(model.moves, moves);
     }
+}
+
+#[test]
+fn a_saturated_map_reaches_eight_shards_within_a_minute_and_a_lighter_load_takes_fewer() {
+    for (demand, ranges) in [(8 * CAPACITY, 8), (CAPACITY * 5 / 4, 2)] {
+        let mut model = Model::new(8, spread(0));
+        model.members.carry_out(1, Command::Table(TableChange::Grow));
+        for _ in 0..60 {
+            // The busiest range holds the program back.
+            let all = model.table().ranges;
+            let widest = all.all().map(|group| all.slots(group).len() as u64).max().unwrap();
+            model.work = spread(demand.min(CAPACITY * u64::from(SLOT_COUNT) / widest).try_into().unwrap());
+            model.pass(1);
+        }
+        let used = model.cores().iter().filter(|core| core.busy > 0).count();
+        assert_eq!((model.moves + 1, used, model.members.trial()), (ranges, ranges, None));
+    }
+}
+
+#[test]
+fn a_trial_and_an_undone_split_keep_their_ranges_when_the_slots_are_given_out_anew() {
+    let mut model = Model::new(1, Vec::new());
+    model.members.carry_out(1, Command::Table(TableChange::Grow));
+    let split = |model: &mut Model, key: u8| {
+        model.members.carry_out(1, Command::Table(TableChange::SplitAtKey { key: vec![key], shards: 1 }));
+        model.pass(1);
+    };
+    (1..3).for_each(|key| split(&mut model, key));
+    let (before, groups) = (model.table().ranges, [GroupId(1), GroupId(2)]);
+    let trial = Trial { at: before.slots(groups[1]).start, rate: 1, used: 1 };
+    for command in [model.members.note_undone(&before, groups), trial.begin()] {
+        model.members.carry_out(1, command);
+    }
+    (3..16).for_each(|key| split(&mut model, key));
+    let slots = model.table().ranges.slots(groups[1]);
+    assert_ne!(slots, before.slots(groups[1]));
+    assert_eq!(model.members.trial(), Some(Trial { at: slots.start, ..trial }));
+    assert!(model.members.undone().into_iter().eq(std::iter::once(0..slots.end)));
 }
 
 #[test]
@@ -298,7 +336,7 @@ fn neighbours_on_different_nodes_merge_only_if_their_shared_work_weighs_and_thre
     let table = placed(6, &[[1, 2, 3], [1, 2, 3], [4, 5, 6]]).table.unwrap();
     let merges = |busy, free_bytes| {
         let found = findings(&Facts {
-            are_ranges: false,
+            slots: Slots::OfHashes,
             ranges: &table.ranges,
             placing: &table.placing,
             sizes: &|_| 3 * GIB,

@@ -33,7 +33,11 @@ pub(crate) struct Trial {
 
 impl Trial {
     pub(crate) fn begin(self) -> Command {
-        Command::Set { name: TRIAL.to_owned(), value: format!("{} {} {}", self.at, self.rate, self.used) }
+        Command::Set { name: TRIAL.to_owned(), value: self.text() }
+    }
+
+    fn text(self) -> String {
+        format!("{} {} {}", self.at, self.rate, self.used)
     }
 
     pub(crate) fn end() -> Command {
@@ -73,9 +77,29 @@ impl Members {
     pub(crate) fn note_undone(&self, ranges: &Ranges, groups: [GroupId; 2]) -> Command {
         let ([one, other], mut all) = (groups.map(|group| ranges.slots(group)), self.undone());
         all.push(one.start.min(other.start)..one.end.max(other.end));
-        let words = all[all.len().saturating_sub(UNDONE_MAX)..]
-            .iter()
-            .map(|slots| format!("{}-{}", slots.start, slots.end));
-        Command::Set { name: UNDONE.to_owned(), value: Vec::from_iter(words).join(" ") }
+        Command::Set { name: UNDONE.to_owned(), value: undone_text(&all) }
     }
+
+    /// Renumbers the trial and the undone splits, after the same groups have got other slots. It drops those whose boundaries are gone.
+    pub(super) fn follow_slots(&mut self, before: &Ranges, after: &Ranges) {
+        let edge = |slot: u16| match slot {
+            SLOT_COUNT.. => Some(SLOT_COUNT),
+            _ => Some(before.group(slot))
+                .filter(|group| before.slots(*group).start == slot)
+                .map(|group| after.slots(group).start),
+        };
+        let trial = self.trial().and_then(|trial| Some(Trial { at: edge(trial.at)?, ..trial }.text()));
+        let undone = self.undone().into_iter().filter_map(|slots| Some(edge(slots.start)?..edge(slots.end)?));
+        let undone = Some(undone_text(&Vec::from_iter(undone))).filter(|text| !text.is_empty());
+        for (name, value) in [(TRIAL, trial), (UNDONE, undone)] {
+            self.settings.remove(name);
+            self.settings.extend(value.map(|value| (name.to_owned(), value)));
+        }
+    }
+}
+
+/// The setting for the newest of some undone splits.
+fn undone_text(all: &[Range<u16>]) -> String {
+    let newest = all[all.len().saturating_sub(UNDONE_MAX)..].iter();
+    Vec::from_iter(newest.map(|slots| format!("{}-{}", slots.start, slots.end))).join(" ")
 }

@@ -132,6 +132,23 @@ impl Table {
         }
     }
 
+    /// Gives out the slots of a growing map anew if a group has too few to split, and then returns the ranges as they were.
+    pub(super) fn make_room(&mut self) -> Option<Ranges> {
+        let (ranges, count) = (&self.ranges, usize::from(self.ranges.groups()));
+        let is_due = self.bounds.is_some()
+            && self.order.is_none()
+            && ranges.by_id().any(|range| range.slots.len() < SLOTS_MIN)
+            && ranges.by_id().count() == count;
+        is_due.then_some(())?;
+        let edge = |place: usize| u16::try_from(place * usize::from(SLOT_COUNT) / count);
+        let even = ranges.all().enumerate().map(|(place, group)| {
+            let slots = edge(place).ok()?..edge(place + 1).ok()?;
+            Some(GroupRange { group, slots, version: ranges.version(group) })
+        });
+        let even = Ranges::listed(even.collect::<Option<_>>()?)?;
+        Some(std::mem::replace(&mut self.ranges, even))
+    }
+
     /// Whether the order will retire a group.
     fn is_leaving(&self, group: GroupId) -> bool {
         self.order.as_ref().is_some_and(|order| {
@@ -151,20 +168,6 @@ impl Table {
         bounds.insert(order.to, key.to_vec());
         Ok(self)
     }
-}
-
-/// The same order of groups, in which each has slots to split. All of them own some.
-pub(super) fn with_room(ranges: Ranges) -> Ranges {
-    if ranges.by_id().all(|range| range.slots.len() >= SLOTS_MIN) {
-        return ranges;
-    }
-    let edge = |place: usize| u16::try_from(place * usize::from(SLOT_COUNT) / usize::from(ranges.groups()));
-    let even = ranges.all().enumerate().map(|(place, group)| {
-        let slots = edge(place).ok()?..edge(place + 1).ok()?;
-        Some(GroupRange { group, slots, version: ranges.version(group) })
-    });
-    let is_whole = ranges.by_id().count() == usize::from(ranges.groups());
-    even.collect::<Option<_>>().filter(|_| is_whole).and_then(Ranges::listed).unwrap_or(ranges)
 }
 
 /// Appends `[bounds 2 ..]`. Each is its group 2, and the key behind its length.
@@ -191,6 +194,7 @@ mod tests {
         change.put(&mut bytes);
         assert_eq!(TableChange::read(&mut Fields(&bytes)).as_ref(), Ok(change));
         *table = table.changed(change, Some(vec![(NodeId(1), 7)]))?;
+        table.make_room();
         assert_eq!(Table::decode(&table.encode()).as_ref(), Some(&*table));
         Ok(())
     }

@@ -251,7 +251,10 @@ impl Members {
             || (1..=SLOT_COUNT).contains(&founded).then(|| Arc::new(Table::founded(founded.into())));
         let Some(table) = self.table.clone().or_else(founded) else { return Verdict::Outdated };
         match change(self, &table) {
-            Ok(next) => {
+            Ok(mut next) => {
+                if let Some(before) = next.make_room() {
+                    self.follow_slots(&before, &next.ranges);
+                }
                 self.table = Some(Arc::new(next));
                 Verdict::Done
             }

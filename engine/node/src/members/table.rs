@@ -297,9 +297,6 @@ impl Table {
         let has_moved_all = self.left_to_move().is_empty();
         self.order.take_if(|order| has_moved_all && !self.ranges.slots(order.from).is_empty());
         self.is_cancelled &= self.order.is_some();
-        if self.bounds.is_some() && self.order.is_none() {
-            self.ranges = bounds::with_room(self.ranges);
-        }
         Ok(self)
     }
 
