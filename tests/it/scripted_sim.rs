@@ -688,6 +688,11 @@ fn time_never_goes_back_between_groups() {
 }
 
 #[test]
+fn a_backup_ends_with_its_node() {
+    on_many_seeds(placing_scripts::a_backup_ends_with_its_node);
+}
+
+#[test]
 fn a_guest_writes_exactly_once() {
     on_many_seeds(placing_scripts::a_guest_writes_exactly_once);
 }

@@ -51,6 +51,25 @@ pub(super) fn begin_move(script: &mut Script, from: usize, to: usize) {
     script.send_aside(to, &format!("RINGRAFT MEMBER MOVE {GROUP} {} {}", from + 1, to + 1));
 }
 
+/// A holder lets go of the files of a backup whose node leaves the cluster in the middle of it.
+pub fn a_backup_ends_with_its_node(mut random: Rng, trace: Trace) {
+    let mut script = placed(&mut random, trace, 4, 0);
+    let [leader, _, guest] = settle(&mut script);
+    let keeps_files = |script: &mut Script| {
+        let left = script.world.machines[leader].running().map(|node| node.leftovers(0));
+        left.into_iter().flatten().any(|(what, count)| what == "snapshot files in use" && count > 0)
+    };
+    script.save(leader);
+    script.pass(1_000_000);
+    script.send_aside(guest, &format!("RINGRAFT FILES {GROUP}"));
+    script.wait("the holder to keep files", keeps_files);
+    script.remove(guest);
+    script.pass(1_000_000);
+    let is_released = !keeps_files(&mut script);
+    script.claim(is_released, "files are kept for a node that has left");
+    script.end();
+}
+
 /// Whatever befalls the leader or the replicas amid the pipeline of a guest, each write takes effect once and gets its reply.
 pub fn a_guest_writes_exactly_once(mut random: Rng, trace: Trace) {
     let mut script = placed(&mut random, trace, 4, 0);

@@ -41,6 +41,12 @@ impl<D: Disk> Shard<D> {
         });
     }
 
+    /// Releases the files that are kept for nodes which are no members, since those cannot say that their backups have ended.
+    pub(super) fn release_backups_of_leavers(&mut self) {
+        let members = self.turn.directory.members();
+        self.store.release_backups(&|(from, _), _| from.is_some_and(|node| members.node(node).is_none()));
+    }
+
     /// Sends the peer of `link` the clients for which holders keep files.
     pub(super) fn list_backup_clients(&mut self, link: usize) {
         let clients = self

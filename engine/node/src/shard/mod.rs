@@ -721,6 +721,7 @@ impl<D: Disk> Shard<D> {
     fn adopt_members(&mut self, new: Arc<Members>) {
         if self.cluster.adopt(&mut self.turn, &mut self.peers, &mut self.groups, new) {
             self.adopt_setup();
+            self.release_backups_of_leavers();
         }
     }
 
