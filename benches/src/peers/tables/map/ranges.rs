@@ -1,10 +1,11 @@
-//! A growing map: its rate on eight shards over one, and the cost of a transaction over two ranges.
+//! A growing map: its rate on eight shards over one and on nine nodes over three, and the cost of a transaction over two ranges.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ringraft::{Engine, Map, MapError, wait};
+use ringraft::{Builder, Client, Engine, Map, MapError, wait};
 
 use super::{CELL_TIME, PUTS, cell, pair};
 use crate::host;
@@ -15,6 +16,8 @@ use crate::peers::tables::lab::Lab;
 const KEYS: u64 = 100_000;
 /// The time for which the map may split by itself before its rate counts.
 const SPLIT_TIME: Duration = Duration::from_secs(60);
+/// The time for which it may spread over new nodes.
+const SPREAD_TIME: Duration = Duration::from_secs(120);
 const PERCENT_OF_CORE: u32 = 8;
 /// The transfers in flight, each between two accounts of its own.
 const TRANSFERS: u8 = 32;
@@ -28,20 +31,78 @@ struct Node {
 
 impl Node {
     fn start(lab: &Lab<'_>, shards: u16) -> Result<Node> {
+        let node = Node::among(lab, 1, &[free_address(shards)], |node| node.shards(shards))?;
+        node.engine.ready_blocking(SPLIT_TIME)?;
+        Ok(node)
+    }
+
+    /// Starts the node `id` of those with these addresses.
+    fn among(
+        lab: &Lab<'_>,
+        id: u16,
+        peers: &[SocketAddr],
+        settings: impl Fn(Builder) -> Builder,
+    ) -> Result<Node> {
         let dir = tempfile::tempdir_in(lab.dir)?;
-        let address = ([127, 0, 0, 1], testkit::process::free_ports(shards)).into();
-        let engine = Engine::embedded(1, dir.path()).peer(1, address).shards(shards).start(Map::machine)?;
-        engine.ready_blocking(SPLIT_TIME)?;
-        Ok(Node { engine, _limits: Vec::new(), _dir: dir })
+        let builder =
+            (1..).zip(peers).fold(Engine::embedded(id, dir.path()), |own, (peer, at)| own.peer(peer, *at));
+        Ok(Node { engine: settings(builder).start(Map::machine)?, _limits: Vec::new(), _dir: dir })
     }
 
     fn held(self) -> Result<Node> {
         let hold = |shard| {
-            let thread = host::thread_named(std::process::id(), &format!("ringraft-1-{shard}"))?;
+            let name = format!("ringraft-{}-{shard}", self.engine.node().0);
+            let thread = host::thread_named(std::process::id(), &name)?;
             ControlGroup::hold_thread(thread, PERCENT_OF_CORE)
         };
         Ok(Node { _limits: (0..self.engine.shards()).map(hold).collect::<Result<_>>()?, ..self })
     }
+}
+
+fn free_address(ports: u16) -> SocketAddr {
+    ([127, 0, 0, 1], testkit::process::free_ports(ports)).into()
+}
+
+/// The largest share of the keys that one node holds.
+fn largest_share(nodes: &[Node]) -> f64 {
+    let (ranges, groups) = (nodes[0].engine.map_ranges(), nodes[0].engine.status().groups);
+    let mut held = vec![0_u64; nodes.len()];
+    for (key, _) in (0..KEYS).map(pair) {
+        let (group, _) = ranges[ranges.partition_point(|(_, first)| first[..] <= key[..]) - 1];
+        let voters = groups.iter().filter(|own| own.group == group).flat_map(|own| own.config.voters.iter());
+        voters.for_each(|node| held[usize::from(node.0 - 1)] += 1);
+    }
+    held.into_iter().max().unwrap_or(0) as f64 / KEYS as f64
+}
+
+/// Has three nodes become nine beside the puts of a client. A call that fails ends the table.
+fn grow(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
+    let peers = [(); 9].map(|()| free_address(1));
+    let start = |id: u16| {
+        let known = &peers[..id.max(3).into()];
+        Node::among(lab, id, known, |node| node.shards(1).client(free_address(1)))?.held()
+    };
+    let mut nodes = Result::<Vec<_>>::from_iter((1..=3).map(start))?;
+    nodes[0].engine.ready_blocking(SPLIT_TIME)?;
+    wait(nodes[0].engine.grow_map())?;
+    let map = wait(Client::to(nodes[0].engine.client_address()).connect())?.map()?;
+    wait(map.load((0..KEYS).map(pair)))?;
+    let before = cell("puts", || put(&map, 2 * CELL_TIME))?.1;
+    std::thread::scope(|scope| {
+        let load = scope.spawn(|| put(&map, SPREAD_TIME.mul_f64(lab.scope.scale)));
+        for (id, peer) in (1..).zip(peers).skip(3) {
+            let is_added = || nodes[0].engine.add_member_blocking(id, peer).is_ok();
+            ensure!(testkit::poll::until(Instant::now() + SPREAD_TIME, is_added), "node {id} is not added");
+            nodes.push(start(id)?);
+        }
+        load.join().expect("the load does not panic")
+    })?;
+    let after = cell("puts", || put(&map, 2 * CELL_TIME))?.1;
+    figures.note("puts a second of a client on 3 nodes", before);
+    figures.note("two minutes after 6 more have been added", after);
+    figures.note("the ratio of these rates", after / before);
+    figures.note("the largest share of the keys on one node", largest_share(&nodes));
+    Ok(())
 }
 
 /// Puts random keys for a time, and returns their number.
@@ -94,6 +155,7 @@ pub(in crate::peers::tables) fn measure(lab: &Lab<'_>) -> Result<Figures> {
         figures.note("the ranges by then", ranges as f64);
     }
     for _ in 0..lab.scope.rounds {
+        grow(lab, &mut figures)?;
         let node = Node::start(lab, 2)?;
         let (engine, map) = (&node.engine, node.engine.map()?);
         let cpu_us = |letter| cell("transfers", || transfer(&map, letter)).map(|(.., cpu_us)| cpu_us);
