@@ -9,6 +9,7 @@ use client::link::tasks::Tasks;
 use client::link::{AwaitedSnapshot, Link, Sending, Way};
 use client::map::{MapMachine, Router};
 use machine::call::completion::Completion;
+use machine::call::reading::{Hold, LocalSnapshot};
 use machine::call::{CallAnswer, Fallback};
 use machine::{FormatError, Machine};
 use net::ranges::RangeVersion;
@@ -37,8 +38,12 @@ pub(crate) fn hub(directory: &Directory, group: GroupId) -> Option<Hub> {
 
 /// Whether this node applies the entries of a group, with the engine's own code around the machine.
 pub(crate) fn applies(directory: &Directory, group: GroupId) -> bool {
-    let is_guest = directory.table().placing.of(group).is_some_and(|holders| !holders.keeps(directory.node));
-    directory.machine.has_versions && !is_guest && directory.groups.stopped(group).is_none()
+    directory.machine.has_versions && !is_guest(directory, group) && directory.groups.stopped(group).is_none()
+}
+
+/// Whether this node has no replica of a group, or is losing it.
+pub(crate) fn is_guest(directory: &Directory, group: GroupId) -> bool {
+    directory.table().placing.of(group).is_some_and(|holders| !holders.keeps(directory.node))
 }
 
 /// A node of this process.
@@ -112,6 +117,14 @@ impl Link for NodeLink {
             let wake = || directory.shard(directory.placement.shard_of(group)).calls.wake();
             directory.allows(&DATING).ok().map(|()| demand.at_least(revision, wake))
         }))
+    }
+
+    fn leads(&self, group: GroupId) -> bool {
+        self.directory.groups.get(group).is_some_and(|facts| facts.leader == Some(self.directory.node))
+    }
+
+    fn take_held(&self, group: GroupId, hold: Hold) -> Option<LocalSnapshot> {
+        self.directory.machine.snapshots(group)?.release(hold)
     }
 
     fn wants_fallback(&self) -> bool {

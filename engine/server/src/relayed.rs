@@ -73,7 +73,7 @@ pub(crate) fn encode_scripts(scripts: &StoredScripts) -> Vec<u8> {
 }
 
 /// The notices of a portion. One that cannot be read counts as a gap.
-pub(crate) fn decode_all(Fed { has_gap, lacks_changes, events }: Fed) -> Vec<Notice> {
+pub(crate) fn decode_all(Fed { has_gap, lacks_changes, events, .. }: Fed) -> Vec<Notice> {
     let lost = has_gap.then_some(Notice::Restored).or(lacks_changes.then_some(Notice::AllChanged));
     lost.into_iter()
         .chain(events.iter().map(|(writer, bytes)| decode(bytes, *writer).unwrap_or(Notice::Restored)))
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_gap_comes_first_and_stands_for_an_unknown_notice() {
-        let fed = Fed { has_gap: false, lacks_changes: true, events: vec![(None, vec![99])] };
+        let fed = Fed { lacks_changes: true, events: vec![(None, vec![99])], ..Fed::default() };
         assert_eq!(decode_all(fed), [Notice::AllChanged, Notice::Restored]);
     }
 }

@@ -154,6 +154,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("extract.begins_empty", Reached::ByMovingSeeds),
     ("extract.refounded", Reached::ByMovingSeeds),
     ("growing.cut_over", Elsewhere(GROWING)),
+    ("growing.pushed", Elsewhere(GROWING)),
     ("growing.reported_late", Elsewhere(GROWING)),
     ("moving.step", Reached::ByMovingSeeds),
     ("moving.committed", Reached::ByMovingSeeds),

@@ -299,6 +299,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("growing.history_stays", "the history of a range's keys does not move with them"),
     ("growing.id_not_recalled", "a command over ranges is applied again under its id"),
     ("growing.lease_ends_at_home", "a lease that ends leaves its keys in other ranges"),
+    (
+        "growing.push_has_no_gap",
+        "the watchers at a guest miss the changes before its leader has begun to push",
+    ),
     ("growing.read_passes_locks", "a read of a range does not wait for a prepared transaction"),
     ("growing.reads_not_locked", "a transaction over ranges locks only what it writes"),
     ("growing.watch_repeats", "a watch gets the changes again that have moved with its keys"),
@@ -586,6 +590,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("growing.history_stays", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.id_not_recalled", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.lease_ends_at_home", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.push_has_no_gap", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.read_passes_locks", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.reads_not_locked", growing::transactions_span_ranges),
     ("growing.watch_repeats", growing::watches_ids_and_leases_follow_their_keys),

@@ -234,6 +234,7 @@ impl<M: Machine> Handle<M> {
             group: self.group.id,
             way: Way::Group,
             epoch: None,
+            doubt: None,
             is_write,
             is_typed: true,
             is_urgent: self.order == Order::Urgent,

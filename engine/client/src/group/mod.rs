@@ -121,6 +121,7 @@ impl Group {
             group: self.id,
             way: Way::Group,
             epoch: None,
+            doubt: None,
             is_write,
             is_typed: false,
             is_urgent: false,
@@ -139,7 +140,12 @@ impl Group {
     }
 
     pub(crate) fn demand_snapshot(&self) -> Option<AwaitedSnapshot> {
-        self.uses_replica.then(|| self.link.demand_snapshot(self.id)).flatten()
+        self.link_to_replicas()?.demand_snapshot(self.id)
+    }
+
+    /// Its link, if snapshots may be read from the replicas in this process.
+    pub(crate) fn link_to_replicas(&self) -> Option<&dyn Link> {
+        self.uses_replica.then_some(&*self.link)
     }
 
     pub(crate) fn tasks(&self) -> Tasks {

@@ -63,6 +63,11 @@ impl Hub {
         watchers.revision = news.entries.last().map_or(watchers.revision, |(revision, _)| *revision);
     }
 
+    /// Whether it has any watcher.
+    pub fn is_watched(&self) -> bool {
+        !lock(&self.0).feeds.is_empty()
+    }
+
     /// The revision up to which all feeds have their notes.
     pub fn revision(&self) -> u64 {
         lock(&self.0).revision

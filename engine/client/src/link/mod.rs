@@ -8,8 +8,9 @@ pub mod tasks;
 use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use machine::Key;
 use machine::call::completion::Completion;
-use machine::call::reading::LocalSnapshot;
+use machine::call::reading::{Hold, LocalSnapshot};
 use machine::call::{CallAnswer, Fallback};
 use raft::GroupId;
 
@@ -27,6 +28,24 @@ pub enum Way {
     Across,
 }
 
+/// The id that a link has given a command whose outcome is unknown. With it the command can go to a new range, and is still applied
+/// only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    pub(crate) slot: u32,
+    pub(crate) sequence: u64,
+}
+
+impl Doubt {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        (self.slot, self.sequence).to_key()
+    }
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Doubt> {
+        Key::decode(&mut bytes).map(|(slot, sequence)| Doubt { slot, sequence })
+    }
+}
+
 /// A command or query on its way from a handle.
 #[derive(Clone)]
 pub struct Sending {
@@ -36,6 +55,8 @@ pub struct Sending {
     pub way: Way,
     /// The [epoch](Link::epoch) of its route. `None`: it holds in any cluster.
     pub epoch: Option<u32>,
+    /// An earlier sending of this command may have been applied.
+    pub doubt: Option<Doubt>,
     /// It is a command.
     pub is_write: bool,
     /// It is for a [`Machine`](machine::Machine), so a command can take an id.
@@ -64,6 +85,16 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
         None
     }
 
+    /// Whether a replica in this process leads a group, as far as it knows.
+    fn leads(&self, _group: GroupId) -> bool {
+        false
+    }
+
+    /// Takes over a snapshot that the replica in this process holds.
+    fn take_held(&self, _group: GroupId, _hold: Hold) -> Option<LocalSnapshot> {
+        None
+    }
+
     /// Whether the cluster may be below feature level 3.
     fn wants_fallback(&self) -> bool {
         false
@@ -72,6 +103,11 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
     /// Whether the cluster's map grows. `None`: only a refused call can show that.
     fn has_growing_map(&self) -> Option<bool> {
         Some(false)
+    }
+
+    /// The doubt in its answer to a command whose range has changed. `None`: that has not been applied.
+    fn doubt_in(&self, _answer: &[u8]) -> Option<Doubt> {
+        None
     }
 
     /// How often another cluster has answered in place of the one before, as after a restore.

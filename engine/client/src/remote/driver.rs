@@ -1,16 +1,18 @@
-//! The thread of a client. It keeps a connection to one node, and turns to the next when that one closes it or falls silent.
+//! The threads of a client, one for each connection. The main one turns to the next node when its own closes the connection or falls
+//! silent. That of a range's leader ends then.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use machine::call::completion::Completer;
 use machine::format::Format;
 use mio::{Interest, Poll, Token, Waker};
 
-use super::session::{OUT_BYTES, Session};
+use super::session::{Connection, OUT_BYTES, Session};
 use super::socket::Socket;
 use super::wire::{Greeting, Packet, PacketKind, encode_bulk, next_packet};
 use super::{ConnectError, Connector};
@@ -22,25 +24,50 @@ const PING_EVERY: Duration = Duration::from_millis(250);
 /// A node that leaves a ping unanswered for this long is given up.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
-pub(super) const WAKER: Token = Token(0);
+const WAKER: Token = Token(0);
 const SOCKET: Token = Token(1);
 
-/// What the handles share with the thread.
+/// What the handles share with the threads.
 pub(super) struct Inbox {
     pub(super) session: Mutex<Session>,
     pub(super) began: Instant,
-    pub(super) waker: Waker,
-    /// The thread will look at the session without a further signal.
-    pub(super) is_awake: AtomicBool,
+    /// That of the main thread.
+    pub(super) bell: Arc<Bell>,
     /// The last handle is gone.
     pub(super) is_dropped: AtomicBool,
 }
 
-impl Inbox {
-    pub(super) fn wake(&self) {
+/// Wakes the thread of a connection.
+pub(super) struct Bell {
+    waker: Waker,
+    /// The thread will look at the session without a further signal.
+    is_awake: AtomicBool,
+}
+
+impl Bell {
+    /// The poll of a new thread, and its bell.
+    pub(super) fn with_poll() -> io::Result<(Poll, Arc<Bell>)> {
+        let poll = Poll::new()?;
+        let waker = Waker::new(poll.registry(), WAKER)?;
+        Ok((poll, Arc::new(Bell { waker, is_awake: true.into() })))
+    }
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
         if !self.is_awake.swap(true, Ordering::SeqCst) {
             let _found_with_the_next_ping = self.waker.wake();
         }
+    }
+}
+
+impl Inbox {
+    pub(super) fn wake(&self) {
+        self.bell.wake_by_ref();
     }
 
     fn is_over(&self) -> bool {
@@ -51,7 +78,9 @@ impl Inbox {
 pub(super) struct Driver {
     pub(super) connector: Connector,
     pub(super) inbox: Arc<Inbox>,
+    pub(super) connection: Connection,
     pub(super) poll: Poll,
+    pub(super) bell: Arc<Bell>,
     /// The last greeting.
     pub(super) known: Option<Greeting>,
     /// Waits for the first one.
@@ -59,6 +88,24 @@ pub(super) struct Driver {
 }
 
 impl Driver {
+    /// Starts its thread.
+    pub(super) fn start(self, run: impl FnOnce(Driver) + Send + 'static) -> io::Result<()> {
+        std::thread::Builder::new().name("ringraft-client".to_owned()).spawn(|| run(self)).map(drop)
+    }
+
+    /// Starts the connection to a leader.
+    fn start_for_leader(&self, connection: Connection, address: String) -> io::Result<()> {
+        let (poll, bell) = Bell::with_poll()?;
+        let (connector, inbox, known) = (self.connector.clone(), Arc::clone(&self.inbox), self.known.clone());
+        Driver { connector, inbox, connection, poll, bell, known, connecting: None }.start(move |mut own| {
+            if let Err(error) = own.serve(&address, 0) {
+                tracing::debug!(address, %error, "reaches this leader through another node");
+            }
+            lock(&own.inbox.session).handle_loss(own.inbox.began.elapsed(), connection);
+        })
+    }
+
+    /// Keeps the main connection until the client is over.
     pub(super) fn run(mut self) {
         let mut addresses = VecDeque::from(self.connector.addresses.clone());
         for round in 0.. {
@@ -68,7 +115,7 @@ impl Driver {
             {
                 let Err(error) = self.serve(&address, round) else { return };
                 tracing::debug!(address, %error, "turns to the next node");
-                lock(&self.inbox.session).handle_loss(self.inbox.began.elapsed());
+                lock(&self.inbox.session).handle_loss(self.inbox.began.elapsed(), self.connection);
                 is_final &= matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput);
                 reasons.push(format!("{address}: {error}"));
                 self.learn(&mut addresses, address);
@@ -111,14 +158,15 @@ impl Driver {
         let (mut ticked, mut pinged, mut asked) = (now, now, Some(now));
         loop {
             let mut session = lock(&inbox.session);
-            inbox.is_awake.store(false, Ordering::SeqCst);
+            self.bell.is_awake.store(false, Ordering::SeqCst);
             if now - ticked >= TICK {
                 ticked = now;
-                session.tick(now);
+                session.tick(now, self.connection);
             }
             let was_blocked = !socket.out.is_empty();
             if is_greeted {
-                session.poll_out(&mut socket.out);
+                session.connections.outbox(self.connection).ok_or(ErrorKind::ConnectionAborted)?;
+                session.poll_out(self.connection, &mut socket.out);
             }
             let (was_full, rest) =
                 (socket.out.len() >= OUT_BYTES, if session.has_calls() { TICK } else { PING_EVERY });
@@ -138,7 +186,7 @@ impl Driver {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 polled => polled?,
             }
-            inbox.is_awake.store(true, Ordering::SeqCst);
+            self.bell.is_awake.store(true, Ordering::SeqCst);
             now = inbox.began.elapsed();
             if is_readable || events.iter().any(|event| event.token() == SOCKET) {
                 let (before, received) = (socket.input.len(), socket.receive());
@@ -159,7 +207,7 @@ impl Driver {
         let now = self.inbox.began.elapsed();
         while let Some(packet) = next_packet(&mut rest).map_err(refusal)? {
             if packet.kind != PacketKind::Greet {
-                session.handle_packet(now, packet);
+                session.handle_packet(now, self.connection, packet);
                 continue;
             }
             let greeting: Greeting = Format::Named.decode(packet.body).map_err(io::Error::other)?;
@@ -167,11 +215,19 @@ impl Driver {
                 Some(known) if known.machine != greeting.machine => {
                     return Err(refusal(format!("it runs the machine {:?}", greeting.machine)));
                 }
-                Some(known) if known.cluster != greeting.cluster => session.handle_other_cluster(),
-                _ => {}
+                Some(known) if known.cluster == greeting.cluster => {
+                    session.connections.handle_greeting(self.connection, Arc::clone(&self.bell).into())
+                }
+                Some(_) if self.connection == Connection::MAIN => session.handle_other_cluster(now),
+                Some(_) => return Err(refusal("it belongs to another cluster".to_owned())),
+                None => {}
             }
             self.connecting.take().into_iter().for_each(|caller| caller.complete(Ok(greeting.clone())));
             (self.known, is_greeted) = (Some(greeting), true);
+        }
+        for (connection, address) in std::mem::take(&mut session.connections.unstarted) {
+            self.start_for_leader(connection, address)
+                .unwrap_or_else(|_| session.handle_loss(now, connection));
         }
         input.drain(..input.len() - rest.len());
         if input.is_empty() {

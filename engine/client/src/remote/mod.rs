@@ -21,10 +21,10 @@ use raft::GroupId;
 use crate::error::WrongMachine;
 use crate::group::{Group, Handle};
 use crate::link::feed::{Feed, Subscription};
-use crate::link::{Link, Sending, lock};
+use crate::link::{Doubt, Link, Sending, lock};
 use crate::map::{Map, MapMachine, Router};
-use driver::{Driver, Inbox, WAKER};
-use session::Session;
+use driver::{Bell, Driver, Inbox};
+use session::{Connection, Session};
 use wire::Greeting;
 
 /// A connection to a cluster whose nodes have a client address. It has a thread of its own, works on any executor, and is cheap
@@ -32,6 +32,8 @@ use wire::Greeting;
 ///
 /// When its node fails it turns to another one, and sends its calls again: each command of a machine is still applied once, and
 /// watches miss nothing. Commands that are under way together may change their order then.
+///
+/// Once a growing map has split, it also connects to the leader of each range that it uses, with one more thread for each such node.
 #[derive(Clone)]
 pub struct Client {
     link: Arc<dyn Link>,
@@ -167,22 +169,19 @@ impl Connector {
         let lacks = |cause: &dyn fmt::Display| {
             ConnectError::Unavailable(format!("this process cannot make a client: {cause}"))
         };
-        let (mut id, poll) = ([0; 16], mio::Poll::new().map_err(|error| lacks(&error))?);
+        let (mut id, (poll, bell)) = ([0; 16], Bell::with_poll().map_err(|error| lacks(&error))?);
         getrandom::fill(&mut id).map_err(|error| lacks(&error))?;
         let inbox = Arc::new(Inbox {
-            session: Mutex::new(Session::new(id, self.timeout)),
+            session: Mutex::new(Session::new(id, self.timeout, Arc::clone(&bell).into())),
             began: Instant::now(),
-            waker: mio::Waker::new(poll.registry(), WAKER).map_err(|error| lacks(&error))?,
-            is_awake: true.into(),
+            bell: Arc::clone(&bell),
             is_dropped: false.into(),
         });
         let (link, (connecting, greeting)) =
             (Arc::new(Remote(AssertUnwindSafe(Arc::clone(&inbox)))), completion());
-        let driver = Driver { connector: self, inbox, poll, known: None, connecting: Some(connecting) };
-        std::thread::Builder::new()
-            .name("ringraft-client".to_owned())
-            .spawn(|| driver.run())
-            .map_err(|error| lacks(&error))?;
+        let (connection, connecting) = (Connection::MAIN, Some(connecting));
+        let driver = Driver { connector: self, inbox, connection, poll, bell, known: None, connecting };
+        driver.start(Driver::run).map_err(|error| lacks(&error))?;
         let greeting: Arc<Greeting> = greeting.await.ok_or_else(|| lacks(&"its thread has ended"))??.into();
         let link = if greeting.machine == MapMachine::NAME { Router::over(link) } else { link };
         Ok(Client { map: Map::new(Group::new(GroupId(1), link.clone())), link, greeting })
@@ -196,7 +195,6 @@ impl Link for Remote {
     fn call(&self, request: Sending) -> Completion<CallAnswer> {
         let (caller, answer) = completion();
         lock(&self.0.session).call(self.0.began.elapsed(), request, caller);
-        self.0.wake();
         answer
     }
 
@@ -205,6 +203,10 @@ impl Link for Remote {
         let id = lock(&inbox.session).watch(group, prefix, feed.clone());
         inbox.wake();
         Subscription::new(feed, move || lock(&inbox.session).unwatch(id))
+    }
+
+    fn doubt_in(&self, answer: &[u8]) -> Option<Doubt> {
+        Doubt::decode(answer)
     }
 
     fn epoch(&self) -> u32 {

@@ -45,6 +45,8 @@ pub enum PacketKind {
     Changes,
     /// A watch has its packets up to revision `number`, and must ask for what follows. It is the first packet of each watch.
     Gap,
+    /// Another node leads the range `id` of a growing map. The body is its client address. Only a client that names ranges gets it.
+    Leader,
 }
 
 /// The number of a call's packet: its group in 4 bytes, a version in 2, and then 1 for a [range](Way::Range) or 2 for a
@@ -118,7 +120,7 @@ impl<'b> Packet<'b> {
     /// Reads the content of a bulk string.
     pub fn decode(mut body: &'b [u8]) -> Option<Packet<'b>> {
         use PacketKind::*;
-        let kinds = [Greet, Write, Read, Watch, Unwatch, Ping, Answer, Changes, Gap];
+        let kinds = [Greet, Write, Read, Watch, Unwatch, Ping, Answer, Changes, Gap, Leader];
         let kind = *kinds.get(usize::from(take::<1>(&mut body)?[0]))?;
         Some(Packet {
             kind,

@@ -32,22 +32,16 @@ pub mod resp {
 /// A whole node without threads, sockets and a clock, for the simulator of `ringraft-tests`.
 #[cfg(feature = "simulation")]
 pub mod simulation {
-    pub use ::node::members::TableChange;
+    pub use ::node::members::{Command, PlacingChange, ReplicaMove, TableChange};
     pub use ::node::simulation::*;
     pub use client::link::tasks::Tasks;
     pub use server::kv::saved::{each_saved_key, range_tombstones};
 
-    /// Orders a change of the groups at a simulated node, and drops the answer.
-    pub fn regroup<D: runtime::Disk>(node: &Node<D>, change: TableChange) {
-        let link = crate::link::NodeLink::new(
-            node.directory().clone(),
-            ::node::options::Options::default().deadline,
-        );
-        drop(link.ask(
-            raft::GroupId(0),
-            ::node::request::Kind::Write,
-            ::node::members::Command::Table(change).encode(),
-        ));
+    /// Gives group 0 a command at a simulated node, and drops the answer.
+    pub fn order<D: runtime::Disk>(node: &Node<D>, command: &Command) {
+        let deadline = ::node::options::Options::default().deadline;
+        let link = crate::link::NodeLink::new(node.directory().clone(), deadline);
+        drop(link.ask(raft::GroupId(0), ::node::request::Kind::Write, command.encode()));
     }
 
     /// The handle to a group of a simulated node, whose calls [`Node::take_calls`] takes.

@@ -15,7 +15,7 @@ use net::resp::{Limits, Parse, parse_integer, reply};
 use net::steps::STEP;
 use node::base::address::Address;
 use node::base::level::VERSIONS;
-use node::directory::{Contact, Directory};
+use node::directory::{Contact, Directory, NodeFacts};
 use node::metrics::ShardMetrics;
 use node::operators::{Operation, files_in_words};
 use node::request::files::FilesRequest;
@@ -222,9 +222,10 @@ impl Asking {
             (PacketKind::Unwatch, _) => client.watches.remove(id),
             (PacketKind::Ping, _) => {
                 client.watches.handle_ping();
+                client.advised.clear();
                 Packet::bare(PacketKind::Ping, 0, 0).encode(&mut client.out);
             }
-            (PacketKind::Answer | PacketKind::Changes | PacketKind::Gap, _) => {
+            (PacketKind::Answer | PacketKind::Changes | PacketKind::Gap | PacketKind::Leader, _) => {
                 client.dismiss("ERR only nodes send this packet")
             }
         }
@@ -262,7 +263,23 @@ impl Asking {
             Way::Across | Way::Group => return Err(Outcome::NotKnown),
         }
         client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
+        if way != Way::Group && self.may_have(group) && client.advised.insert(group) {
+            self.name_leader(client, group);
+        }
         Ok(())
+    }
+
+    /// Tells a client the address of a range's leader, if that is another node and serves clients.
+    fn name_leader(&self, client: &mut PortClient, group: GroupId) {
+        let directory = &self.directory;
+        let leader =
+            directory.groups.get(group).and_then(|facts| facts.leader).filter(|node| *node != directory.node);
+        if let Some(address) =
+            directory.nodes.all().iter().find(|node| Some(node.node) == leader).and_then(address_of)
+        {
+            Packet { body: address.as_bytes(), ..Packet::bare(PacketKind::Leader, group.0.into(), 0) }
+                .encode(&mut client.out);
+        }
     }
 
     fn greet(&self, client: &mut PortClient) {
@@ -276,21 +293,22 @@ impl Asking {
         }
         let mut nodes = directory.nodes.all().to_vec();
         nodes.sort_by_key(|node| (node.node <= directory.node, node.node));
-        let addresses =
-            nodes.iter().map(|node| Address { host: node.client_host.clone(), port: node.client_port });
         let greeting = Greeting {
             cluster: directory.nodes.cluster(),
             machine: directory.machine.name().to_owned(),
             groups: directory.placement.groups,
-            addresses: addresses
-                .filter(|address| address.port > 0 && !address.is_wildcard())
-                .map(|address| address.to_string())
-                .collect(),
+            addresses: nodes.iter().filter_map(address_of).collect(),
         };
         let mut body = Vec::new();
         Format::Named.encode(&greeting, &mut body).expect("numbers and texts can be written");
         Packet { body: &body, ..Packet::bare(PacketKind::Greet, 0, 0) }.encode(&mut client.out);
     }
+}
+
+/// Where a node serves clients, if it does.
+fn address_of(node: &NodeFacts) -> Option<String> {
+    let address = Address { host: node.client_host.clone(), port: node.client_port };
+    (address.port > 0 && !address.is_wildcard()).then(|| address.to_string())
 }
 
 fn pass_on(reply: &[u8], out: &mut Vec<u8>) -> Option<()> {

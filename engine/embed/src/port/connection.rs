@@ -1,5 +1,6 @@
 //! One connection to the client port, and its bounds.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use net::resp::{Parser, reply};
 use node::base::io::Action;
 use node::operators::InWords;
 use node::request::{Outcome, Purpose};
-use raft::Time;
+use raft::{GroupId, Time};
 use runtime::{Part, SocketId};
 
 use super::watches::RemoteWatches;
@@ -41,6 +42,8 @@ pub(super) struct PortClient {
     /// Writes the reply to the operator's command that the connection waits for.
     pub(super) operation: Option<InWords>,
     pub(super) watches: RemoteWatches,
+    /// The ranges whose leader has been looked up since the last ping.
+    pub(super) advised: BTreeSet<GroupId>,
     pub(super) out: Vec<u8>,
     pub(super) sending_bytes: usize,
 }
@@ -61,6 +64,7 @@ impl PortClient {
             calls: (0, 0),
             operation: None,
             watches: RemoteWatches::default(),
+            advised: BTreeSet::new(),
             out: Vec::new(),
             sending_bytes: 0,
         }

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use client::link::hub::Hub;
 use client::map::Coordination;
 use machine::call::changes::News;
-use node::app::{Events, Fed, ReadSnapshots};
+use node::app::{Changes, Events, Fed, ReadSnapshots};
 use node::base::io::{Action, Input};
 use node::directory::Directory;
 use node::members::Table;
@@ -25,7 +25,7 @@ use node::transactions::StepId;
 use raft::{GroupId, Time};
 use runtime::SocketId;
 
-use crate::link::{Hubs, applies, hub, hubs};
+use crate::link::{Hubs, applies, hub, hubs, is_guest};
 use commands::Asking;
 use connection::PortClient;
 use watches::Woken;
@@ -44,6 +44,7 @@ pub(crate) fn fronts(directory: &Directory) -> Fronts {
         Box::new(Port {
             asking,
             snapshots,
+            pushed: BTreeSet::new(),
             clients: BTreeMap::new(),
             touched: BTreeSet::new(),
             is_draining: false,
@@ -65,6 +66,8 @@ struct Port {
     asking: Asking,
     /// Those of the shard's groups.
     snapshots: Vec<(GroupId, Arc<ReadSnapshots>)>,
+    /// The groups whose leaders push their changes to this node.
+    pushed: BTreeSet<GroupId>,
     /// By the slots of their sockets.
     clients: BTreeMap<u32, PortClient>,
     /// The clients that may have something to parse or to send.
@@ -85,6 +88,24 @@ impl Port {
             actions.extend(is_over(client).then_some(Action::Close { socket: client.socket }));
             !is_over(client)
         });
+    }
+
+    /// Has the leaders of a growing map push the changes that this node watches as a guest. Until they do, the watchers ask them at each
+    /// tick, as do those of a replica that has stopped, and of a program's own wrapper of a machine.
+    fn serve_watchers(&mut self) {
+        for (group, hub) in Vec::from_iter(self.hubs()) {
+            let directory = &self.asking.directory;
+            let wants_push = directory.has_growing_map.load(Ordering::Relaxed)
+                && hub.is_watched()
+                && is_guest(directory, group);
+            directory.machine.set_watched(group, wants_push);
+            if !wants_push {
+                self.pushed.remove(&group);
+            }
+            if !applies(directory, group) && !self.pushed.contains(&group) {
+                publish_gap(&hub);
+            }
+        }
     }
 
     fn hubs(&self) -> impl Iterator<Item = (GroupId, Hub)> {
@@ -170,9 +191,7 @@ impl Front for Port {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
         self.asking.metrics().clients.set(self.clients.len() as u64);
-        // A guest, a replica that has stopped, and a program's own wrapper of a machine tell no changes. Their watchers ask the leader.
-        let silent = self.hubs().filter(|(group, _)| !applies(&self.asking.directory, *group));
-        silent.for_each(|(_, hub)| publish_gap(&hub));
+        self.serve_watchers();
     }
 
     fn review(&mut self, host: &mut Host<'_>) {
@@ -189,16 +208,25 @@ impl Front for Port {
         }
     }
 
-    /// Machines relay no events. So the watchers ask the leader for those of the time in which this node has become a holder.
-    fn handle_fed(&mut self, _host: &mut Host<'_>, group: GroupId, _fed: Fed) {
-        hub(&self.asking.directory, group).iter().for_each(publish_gap);
+    /// The watchers ask the leader for the changes before these, unless those have been pushed too.
+    fn handle_fed(&mut self, _host: &mut Host<'_>, group: GroupId, fed: Fed) {
+        let Fed { has_gap, lacks_changes, changes, events } = fed;
+        let entries = Option::<Vec<_>>::from_iter(events.iter().map(|(_, bytes)| News::decode_entry(bytes)));
+        let goes_on = self.pushed.remove(&group) && changes == Changes::GoOn && !has_gap && !lacks_changes;
+        self.pushed.extend((changes != Changes::Unwanted).then_some(group));
+        runtime::mark!("growing.pushed", goes_on && !events.is_empty());
+        // Changes may be missing amid those of a portion that does not go on.
+        let entries = entries.filter(|_| goes_on || runtime::mutant!("growing.push_has_no_gap"));
+        let news = News { has_gap: entries.is_none(), entries: entries.unwrap_or_default() };
+        hub(&self.asking.directory, group).iter().for_each(|hub| hub.publish(&news));
     }
 
     /// The watchers find out that their keys have gone, also if this node has missed the cutover.
     fn handle_retired(&mut self, _host: &mut Host<'_>, group: GroupId) {
         let directory = &self.asking.directory;
         hubs(directory).and_then(|hubs| hubs.remove(group)).iter().for_each(publish_gap);
-        directory.machine.forget_snapshots(group);
+        directory.machine.forget(group);
+        self.pushed.remove(&group);
     }
 
     fn adopt_setup(&mut self, host: &mut Host<'_>) {

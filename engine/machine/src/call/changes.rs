@@ -111,6 +111,25 @@ pub struct News {
     pub entries: Vec<(u64, Vec<u8>)>,
 }
 
+/// Longer changes of an entry do not travel to a node without a replica. Its watchers ask for them.
+const RELAYED_BYTES_MAX: usize = 256 << 10;
+
+#[doc(hidden)]
+impl News {
+    /// The bytes of an entry for a node without a replica: its revision in 8, and its changes.
+    pub fn encode_entry((revision, changes): &(u64, Vec<u8>)) -> Vec<u8> {
+        match changes.len() {
+            ..=RELAYED_BYTES_MAX => [&revision.to_le_bytes(), &changes[..]].concat(),
+            _ => [&(revision - 1).to_le_bytes(), RANGE_CHANGED].concat(),
+        }
+    }
+
+    /// Reads such bytes.
+    pub fn decode_entry(mut bytes: &[u8]) -> Option<(u64, Vec<u8>)> {
+        Some((u64::from_le_bytes(take(&mut bytes)?), bytes.to_vec()))
+    }
+}
+
 /// Stands for the changes of an entry that has changed the range of its group. Its watchers must ask the group anew.
 #[doc(hidden)]
 pub const RANGE_CHANGED: &[u8] = &[u8::MAX];

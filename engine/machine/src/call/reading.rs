@@ -50,6 +50,19 @@ pub trait Readable {
 
     /// Visits the keys of a range that is not empty.
     fn walk(&self, ends: Ends<'_>, course: Course, disk: Disk, visit: &mut dyn Visit) -> Result<(), Unread>;
+
+    /// How the group stood as a range of a growing map.
+    fn range(&self) -> RangeState {
+        RangeState::default()
+    }
+}
+
+/// How a range of a growing map stands at a snapshot. The default is that of a whole map.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RangeState {
+    pub version: u16,
+    /// A transaction over ranges is prepared in it, so the snapshot may lack a write that is acknowledged.
+    pub has_prepared: bool,
 }
 
 /// A read snapshot in this process: its revision and its keys.

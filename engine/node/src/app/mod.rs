@@ -479,6 +479,18 @@ pub enum Addressee {
     State,
 }
 
+/// Whether a guest wants to know which keys change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Changes {
+    /// It does not.
+    #[default]
+    Unwanted,
+    /// From now on.
+    Begin,
+    /// Since its last portion.
+    GoOn,
+}
+
 /// The events of a group that have come from another node.
 #[derive(Debug, Default)]
 pub struct Fed {
@@ -486,6 +498,8 @@ pub struct Fed {
     pub has_gap: bool,
     /// Only some for [`Addressee::Caches`] are.
     pub lacks_changes: bool,
+    /// Whether this node has asked for those, and since when.
+    pub changes: Changes,
     /// Their bytes, each with the client of this node whose command has caused it.
     pub events: Vec<(Option<Writer>, Vec<u8>)>,
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crossbeam_utils::sync::ShardedLock;
 use machine::Ends;
 use machine::call::completion::{Completer, Completion, completion};
-use machine::call::reading::{Course, Disk, Hold, LocalSnapshot, Readable, Unread, Visit};
+use machine::call::reading::{Course, Disk, Hold, LocalSnapshot, RangeState, Readable, Unread, Visit};
 use raft::Time;
 use snapshot::{Footprint, Layers, OnMiss, ReadSnapshot, Store};
 
@@ -24,9 +24,13 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A caller turns to the leader if the replica has not reached its revision after this time.
 const LAG_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The revision of a store, and how its range stands.
+pub(crate) type Moment = (u64, RangeState);
+
 /// A snapshot that its shard can revoke.
 pub(crate) struct Revocable {
     revision: u64,
+    range: RangeState,
     /// Why it has ended. It keeps new readers away, so that the shard soon finds the lock free.
     end: OnceLock<Unread>,
     keys: ShardedLock<Option<ReadSnapshot>>,
@@ -59,6 +63,10 @@ impl Readable for Revocable {
     fn walk(&self, ends: Ends<'_>, course: Course, disk: Disk, visit: &mut dyn Visit) -> Result<(), Unread> {
         self.read(|layers| layers.walk(ends, course, on_miss(disk), visit))
     }
+
+    fn range(&self) -> RangeState {
+        self.range
+    }
 }
 
 /// Layers that a query reads. The shard decides about the disk.
@@ -84,7 +92,6 @@ pub struct ReadSnapshots {
     /// A caller has begun to wait since the shard has looked.
     needs_visit: AtomicBool,
     callers: Mutex<Callers>,
-    /// Only the shard takes this lock.
     open: Mutex<Open>,
 }
 
@@ -182,13 +189,14 @@ impl ReadSnapshots {
     }
 
     /// The snapshot of a store that is at this revision.
-    fn take(&self, store: &mut Store, revision: u64) -> Arc<Revocable> {
+    fn take(&self, store: &mut Store, (revision, range): Moment) -> Arc<Revocable> {
         let Open { now, all, .. } = &mut *lock(&self.open);
         let newest = all.last().and_then(|(snapshot, _)| snapshot.upgrade());
         newest.filter(|newest| newest.revision == revision && newest.end.get().is_none()).unwrap_or_else(
             || {
                 let new = Arc::new(Revocable {
                     revision,
+                    range,
                     end: OnceLock::new(),
                     keys: store.read_snapshot().into(),
                 });
@@ -199,8 +207,8 @@ impl ReadSnapshots {
     }
 
     /// Gives the callers a snapshot of a store that is at this revision.
-    pub(crate) fn offer(&self, store: &mut Store, revision: u64) {
-        let (snapshot, mut callers) = (self.take(store, revision), lock(&self.callers));
+    pub(crate) fn offer(&self, store: &mut Store, moment @ (revision, _): Moment) {
+        let (snapshot, mut callers) = (self.take(store, moment), lock(&self.callers));
         let served = Vec::from_iter(callers.waiting.extract_if(.., |(wanted, ..)| *wanted <= revision));
         self.awaited.store(callers.waiting.iter().map(|(wanted, ..)| wanted + 1).min().unwrap_or(0), SeqCst);
         let _older =
@@ -210,8 +218,8 @@ impl ReadSnapshots {
     }
 
     /// Holds the present keys of a store for these callers.
-    pub(crate) fn hold(&self, store: &mut Store, revision: u64, holds: Vec<Hold>) {
-        let (snapshot, mut open) = (self.take(store, revision), lock(&self.open));
+    pub(crate) fn hold(&self, store: &mut Store, moment: Moment, holds: Vec<Hold>) {
+        let (snapshot, mut open) = (self.take(store, moment), lock(&self.open));
         let now = open.now;
         open.holds.extend(
             holds.into_iter().map(|hold| ((hold.revision, hold.number), (Arc::clone(&snapshot), now))),
@@ -229,8 +237,10 @@ impl ReadSnapshots {
         Some(Arc::clone(snapshot))
     }
 
-    pub(crate) fn release(&self, hold: Hold) {
-        lock(&self.open).holds.remove(&(hold.revision, hold.number));
+    /// Ends a hold, and returns its snapshot. A caller in this process thus takes it over.
+    pub fn release(&self, hold: Hold) -> Option<LocalSnapshot> {
+        let (snapshot, _) = lock(&self.open).holds.remove(&(hold.revision, hold.number))?;
+        Some((hold.revision, snapshot))
     }
 
     pub(crate) fn is_any_open(&self) -> bool {
@@ -295,6 +305,10 @@ mod tests {
 
     const AMPLE: Bounds = Bounds { memory_bytes: u64::MAX, disk_bytes: u64::MAX };
 
+    fn at(revision: u64) -> Moment {
+        (revision, RangeState::default())
+    }
+
     fn store(bytes: usize) -> Store {
         let mut store = Store::new(0);
         store.allow_snapshots();
@@ -305,8 +319,8 @@ mod tests {
     #[test]
     fn the_oldest_snapshots_are_revoked_beyond_the_bounds_and_others_outlive_their_store() {
         let (snapshots, mut present) = (ReadSnapshots::default(), store(9000));
-        let mut all = Vec::from_iter((1..4).map(|revision| snapshots.take(&mut store(1000), revision)));
-        all.push(snapshots.take(&mut present, 4));
+        let mut all = Vec::from_iter((1..4).map(|revision| snapshots.take(&mut store(1000), at(revision))));
+        all.push(snapshots.take(&mut present, at(4)));
         let found = snapshots.review(
             Time(9),
             Some(Footprint::beside(present.layers())),
@@ -316,7 +330,7 @@ mod tests {
         assert!(
             reads.eq([Err(Unread::Revoked), Ok(()), Ok(()), Ok(())]) && (found.open, found.revoked) == (3, 1)
         );
-        all.extend((5..5000).map(|revision| snapshots.take(&mut present, revision)));
+        all.extend((5..5000).map(|revision| snapshots.take(&mut present, at(revision))));
         assert_eq!(snapshots.review(Time(9), None, AMPLE).open, OPEN_SNAPSHOTS_MAX as u64);
     }
 
@@ -324,9 +338,9 @@ mod tests {
     fn an_unused_hold_ends_and_so_does_the_wait_for_a_lagging_replica() {
         let snapshots = Arc::<ReadSnapshots>::default();
         let holds = [0, 1].map(|number| Hold { floor: 0, revision: 5, number });
-        snapshots.hold(&mut store(1), 5, holds.into());
+        snapshots.hold(&mut store(1), at(5), holds.into());
         let [served, late] = [5, 6].map(|revision| snapshots.demand().at_least(revision, || {}));
-        snapshots.offer(&mut store(1), 5);
+        snapshots.offer(&mut store(1), at(5));
         for now in [Time(1), Time(0) + HOLD_TIMEOUT] {
             snapshots.review(now, None, AMPLE);
             assert!(snapshots.held(holds[0]).is_some());

@@ -24,6 +24,8 @@ pub struct MachineFacts {
     pub versions: Arc<SharedVersions>,
     /// The read snapshots of each group. Only a machine with versions has any.
     snapshots: ByGroup<Arc<ReadSnapshots>>,
+    /// For each group of such a machine: this node is a guest there, and has watchers.
+    watched: ByGroup<Arc<AtomicBool>>,
     /// It has been compared with the cluster's in this start.
     pub(crate) is_compared: AtomicBool,
 }
@@ -37,8 +39,16 @@ impl MachineFacts {
         versions.adopt(Versions { first, current, are_logged: has_versions && stored.first.is_some() });
         let program =
             Program { version: own.version, data: Lineage { first, current, name: own.name.clone() } };
-        let snapshots = ByGroup::new(if has_versions { groups } else { 0 });
-        MachineFacts { program, has_versions, versions, snapshots, is_compared: AtomicBool::new(false) }
+        let groups = if has_versions { groups } else { 0 };
+        let (snapshots, watched) = (ByGroup::new(groups), ByGroup::new(groups));
+        MachineFacts {
+            program,
+            has_versions,
+            versions,
+            snapshots,
+            watched,
+            is_compared: AtomicBool::new(false),
+        }
     }
 
     /// The machine's name. It is empty for a `StateMachine` without one.
@@ -51,9 +61,15 @@ impl MachineFacts {
         self.has_versions.then(|| self.snapshots.get(group))
     }
 
-    /// Lets go of those of a retired group. Programs can still read the ones that they have.
-    pub fn forget_snapshots(&self, group: GroupId) {
+    /// Says whether the leader of a group is to push its changes to this node, while that is a guest there.
+    pub fn set_watched(&self, group: GroupId, is_watched: bool) {
+        self.watched.get(group).store(is_watched, Ordering::Relaxed);
+    }
+
+    /// Lets go of what it has for a retired group. Programs can still read the snapshots that they have.
+    pub fn forget(&self, group: GroupId) {
         self.snapshots.remove(group);
+        self.watched.remove(group);
     }
 
     /// Whether nodes compare it.
@@ -76,6 +92,12 @@ impl MachineFacts {
 }
 
 impl Directory {
+    /// Whether this node, as a guest of a group, wants to know which of its keys change.
+    pub(crate) fn wants_changes_of(&self, group: GroupId) -> bool {
+        self.has_tracking_clients()
+            || self.machine.has_versions && self.machine.watched.get(group).load(Ordering::Relaxed)
+    }
+
     /// Whether handles may use the named format.
     pub fn takes_named(&self) -> bool {
         self.level() >= VERSIONS.needs || self.machine.versions.get().are_logged

@@ -28,8 +28,8 @@ use self::export::Export;
 pub use self::participating::{Chores, Prepared, claim_of};
 use self::snapshots::Offers;
 use crate::app::{
-    Ahead, App, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass, Ran, ReadSnapshots,
-    SharedVersions, Status, Stored, Verdict, traffic::Traffic,
+    Addressee, Ahead, App, Conditions, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass,
+    Ran, ReadSnapshots, SharedVersions, Status, Stored, Verdict, traffic::Traffic,
 };
 use crate::moves::steps::Measure;
 use crate::transactions::{Ledger, Participant};
@@ -64,6 +64,8 @@ pub struct Ordered<M> {
     /// `None`: a program calls it by hand, and takes no news.
     versions: Option<Arc<SharedVersions>>,
     news: News,
+    /// The number of its entries that guests have been given. `None`: none wants any.
+    relayed: Option<usize>,
     /// `None`: it gives no read snapshots.
     offers: Option<Offers>,
     /// Why the last entry was not applied.
@@ -83,6 +85,8 @@ struct Range {
     has_chores: bool,
     /// The step that is being applied.
     entry: EntryId,
+    /// That step has not ended, so the ledger may be ahead of the keys.
+    is_amid_step: bool,
 }
 
 /// How the store deletes the ranges of an entry. Most entries have none.
@@ -145,6 +149,7 @@ impl<M: Machine> From<M> for Ordered<M> {
             store,
             versions: None,
             news,
+            relayed: None,
             offers: None,
             refusal: None,
             range: None,
@@ -223,7 +228,7 @@ impl<M: Machine> Ordered<M> {
     #[inline]
     fn before_change(&mut self) {
         if let Some(offers) = &mut self.offers {
-            offers.before_entry(&mut self.store.0, &self.runner);
+            offers.before_entry(&mut self.store.0, &self.runner, self.range.as_deref());
         }
     }
 
@@ -411,10 +416,23 @@ impl<M: Machine> App for Ordered<M> {
         self.boundary(Measure::Size, 0).is_some()
     }
 
+    fn tune(&mut self, conditions: &Conditions<'_>) {
+        self.relayed = conditions.tells_changes.then(|| self.relayed.unwrap_or(self.news.entries.len()));
+    }
+
+    fn relay_events(&mut self, put: &mut dyn FnMut(Addressee, &[u8])) {
+        if let Some(relayed) = &mut self.relayed {
+            for entry in self.news.entries.iter().skip(std::mem::replace(relayed, self.news.entries.len())) {
+                put(Addressee::Caches, &News::encode_entry(entry));
+            }
+        }
+    }
+
     fn take_events(&mut self) -> Option<Events> {
         if let Some(offers) = &mut self.offers {
-            offers.end_turn(&mut self.store.0, &self.runner);
+            offers.end_turn(&mut self.store.0, &self.runner, self.range.as_deref());
         }
+        self.relayed = self.relayed.and(Some(0));
         self.news.has_gap &= !runtime::mutant!("machine.gap_untold");
         let has_news = self.versions.is_some() && (self.news.has_gap || !self.news.entries.is_empty());
         let news = has_news.then(|| std::mem::take(&mut self.news));

@@ -98,12 +98,13 @@ impl<M: Machine> Ordered<M> {
             return Ran::NeedsBlocks;
         }
         self.before_change();
-        self.range.iter_mut().for_each(|range| range.entry = id);
+        self.range.iter_mut().for_each(|range| (range.entry, range.is_amid_step) = (id, true));
         let applied = match step.action {
             StepAction::Move { bytes, .. } => self.apply_move(id, step.id, bytes).map(Applied::Answered),
             _ if self.range.is_none() => Some(Applied::Answered(NEVER)),
             _ => ledger::apply(self, step),
         };
+        self.range.iter_mut().for_each(|range| range.is_amid_step = false);
         let Some(Applied::Answered(answer)) = applied else { return Ran::Unknown };
         reply.extend_from_slice(answer);
         Ran::Done

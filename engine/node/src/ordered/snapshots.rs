@@ -5,12 +5,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use machine::Machine;
-use machine::call::reading::{Disk, Hold, SnapshotQuery, Unread, floor_of};
+use machine::call::reading::{Disk, Hold, RangeState, SnapshotQuery, Unread, floor_of};
 use machine::call::reply;
 use machine::format::Format::Named;
 use machine::run::Runner;
 use snapshot::{Layers, Store};
 
+use super::Range;
 use crate::app::{OnShard, ReadSnapshots};
 
 /// A replica's side of its group's snapshots.
@@ -21,9 +22,12 @@ pub(super) struct Offers {
     count: Cell<u64>,
 }
 
-/// Whether a caller in this process can take the replica for the whole map.
-fn has_all_keys(runner: &Runner<impl Machine>) -> bool {
-    runner.growth().is_none_or(|growth| growth.changed_at == 0)
+/// The revision of a replica, and how it stands as a range.
+fn moment_of(runner: &Runner<impl Machine>, range: Option<&Range>) -> (u64, RangeState) {
+    let has_prepared =
+        range.is_some_and(|range| range.is_amid_step || range.ledger.prepared().next().is_some());
+    let version = runner.growth().map_or(0, |growth| growth.version);
+    (*runner.revisions().end(), RangeState { version, has_prepared })
 }
 
 impl Offers {
@@ -33,20 +37,29 @@ impl Offers {
 
     /// Takes the snapshots that cannot wait for the next entry.
     #[inline]
-    pub(super) fn before_entry(&mut self, store: &mut Store, runner: &Runner<impl Machine>) {
-        let revision = *runner.revisions().end();
+    pub(super) fn before_entry(
+        &mut self,
+        store: &mut Store,
+        runner: &Runner<impl Machine>,
+        range: Option<&Range>,
+    ) {
         if !self.promised.get_mut().is_empty() {
-            self.shared.hold(store, revision, self.promised.take());
+            self.shared.hold(store, moment_of(runner, range), self.promised.take());
         }
-        if self.shared.is_awaited(revision) && has_all_keys(runner) {
-            self.shared.offer(store, revision);
+        if self.shared.is_awaited(*runner.revisions().end()) {
+            self.shared.offer(store, moment_of(runner, range));
         }
     }
 
-    pub(super) fn end_turn(&mut self, store: &mut Store, runner: &Runner<impl Machine>) {
-        self.before_entry(store, runner);
-        if self.shared.is_demanded() && has_all_keys(runner) {
-            self.shared.offer(store, *runner.revisions().end());
+    pub(super) fn end_turn(
+        &mut self,
+        store: &mut Store,
+        runner: &Runner<impl Machine>,
+        range: Option<&Range>,
+    ) {
+        self.before_entry(store, runner, range);
+        if self.shared.is_demanded() {
+            self.shared.offer(store, moment_of(runner, range));
         }
     }
 

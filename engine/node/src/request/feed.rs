@@ -3,17 +3,8 @@
 use raft::{EntryId, GroupId, Index, Term};
 
 use super::control::ControlAnswer;
+use crate::app::Changes;
 use crate::members::encoding::{Fields, Malformed, put_long_bytes, put_u32, put_u64};
-
-/// Whether a guest wants to know which keys change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Changes {
-    Unwanted,
-    /// From now on.
-    Begin,
-    /// Since its last portion.
-    GoOn,
-}
 
 /// Asks for the events of the entries `after` one. It takes the place of the guest's earlier poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

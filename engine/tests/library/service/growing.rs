@@ -6,6 +6,7 @@ use std::thread::scope;
 use ringraft::{Batch, Map, RegroupError, wait};
 
 use super::backend::{ACCOUNTS, balances, transfer};
+use super::relay::Relay;
 use super::*;
 
 const ACCOUNT_COUNT: u16 = 40;
@@ -147,6 +148,83 @@ fn a_client_forgets_its_routes_when_a_restored_cluster_answers() {
     assert_eq!(remote.get("p").wait().unwrap().unwrap(), b"saved");
     remote.put("p", "new").wait().unwrap();
     assert_eq!(engine.map().unwrap().get("p").wait().unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn a_client_goes_to_the_leaders_and_back_when_one_stops() {
+    let mut cluster = growing(3, |node| node);
+    split(cluster.node(1), b"m");
+    let relay = Relay::to(cluster.node(1).client_address().unwrap());
+    let map = wait(ringraft::Client::to([relay.address]).timeout(PATIENCE).connect()).unwrap().map().unwrap();
+    let (value, upper) = (vec![7; 20_000], cluster.node(1).map_ranges()[1].0);
+    for leader in [2, 3] {
+        until(|| {
+            let _asked_again = cluster.node(leader).transfer_leader_blocking(upper, leader);
+            let before = relay.request_bytes();
+            map.put("z", value.clone()).wait().unwrap();
+            let is_led = cluster.node(1).leader(upper) == Some(cluster.node(leader).node());
+            is_led && relay.request_bytes() - before < value.len()
+        });
+    }
+    let swap = |count: u8| map.compare_and_set("y", (count > 0).then_some(&[count][..]), Some(&[count + 1]));
+    for count in 0..20 {
+        let answer = swap(count);
+        (count == 10).then(|| cluster.stop(3).unwrap());
+        assert_eq!(answer.wait(), Ok(true));
+    }
+}
+
+#[test]
+fn a_write_whose_answer_is_lost_beside_a_split_is_applied_once() {
+    let cluster = growing(1, |node| node);
+    let (engine, relay) = (cluster.node(1), Relay::to(cluster.node(1).client_address().unwrap()));
+    let client = wait(ringraft::Client::to([relay.address]).timeout(PATIENCE).connect()).unwrap();
+    relay.drop_answers();
+    let answer = client.map().unwrap().compare_and_set("z", None, Some(b"once"));
+    until(|| engine.map().unwrap().get("z").wait().unwrap().is_some());
+    split(engine, b"m");
+    assert_eq!(answer.wait(), Ok(true));
+}
+
+#[test]
+fn a_node_without_a_replica_is_pushed_its_changes_and_so_needs_no_history() {
+    let cluster = growing(4, |node| node.options(|options| options.replicas = Some(3)));
+    let guest = || {
+        let voters = cluster.node(1).status().groups[1].config.voters.clone();
+        cluster.nodes().iter().find(|engine| voters.len() == 3 && !voters.contains(&engine.node()))
+    };
+    until(|| guest().is_some());
+    let map = guest().unwrap().map().unwrap();
+    let mut watches = std::collections::VecDeque::new();
+    until(|| {
+        map.set_history(1 << 20).wait().unwrap();
+        watches.push_front(map.watch("", map.revision().wait().unwrap()));
+        watches.truncate(2);
+        let mut arrives = |value: u8| {
+            map.put("key", [value]).wait().unwrap();
+            wait(watches[0].recv()).is_ok_and(|event| event.changes == [(b"key".to_vec(), Some(vec![value]))])
+        };
+        assert!(arrives(0));
+        map.set_history(0).wait().unwrap();
+        (1..20).all(arrives)
+    });
+}
+
+#[test]
+fn the_snapshot_of_a_range_is_read_in_its_own_process_and_outlives_the_leader() {
+    let mut cluster = growing(3, |node| node);
+    let maps = [1, 2].map(|node| cluster.node(node).map().unwrap());
+    maps[0].put("a", "old").wait().unwrap();
+    let whole = maps[1].snapshot().wait().unwrap();
+    split(cluster.node(1), b"m");
+    merge(cluster.node(1), 1);
+    make_leader(cluster.node(3));
+    let later = maps.each_ref().map(|map| map.snapshot().wait().unwrap());
+    maps[0].put("a", "new").wait().unwrap();
+    cluster.stop(3).unwrap();
+    for snapshot in later.iter().chain([&whole]) {
+        assert_eq!(snapshot.get("a").wait().unwrap().unwrap(), b"old");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod growing;
 mod guide;
 mod long_work;
 mod operations;
+mod relay;
 mod third_release;
 mod timers;
 mod versions;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use ringraft::map::MapMachine;
-use ringraft::simulation::{TableChange, Tasks};
+use ringraft::simulation::{Command, PlacingChange, ReplicaMove, TableChange, Tasks};
 use ringraft::{Batch, Cursor, GroupId, Map, MapError, Table};
 
 use super::{NODES, Program, Programs, locks, map_transactions, program};
 use crate::checkers::serial;
 use crate::core_sim::trace::Trace;
 use crate::core_sim::violation::require;
+use crate::node_sim::profile::Placement;
 use crate::node_sim::script::Script;
 
 const CHECK: &str = "growing";
@@ -23,7 +24,7 @@ const COUNTS: Table<(u8, u8), u64> = Table::new("counts");
 /// The same rows with a number for each lease.
 const LEASED: Table<(u8, u8, u64), ()> = Table::new("leased");
 
-/// Orders splits, merges and cancellations at random.
+/// Orders splits, merges, cancellations and moves of replicas at random.
 pub(super) struct Regrouper {
     random: Rng,
     /// The keys at which ranges may begin.
@@ -32,7 +33,7 @@ pub(super) struct Regrouper {
 
 impl Regrouper {
     /// The next order, and the machine that gives it.
-    pub(super) fn next(&mut self, script: &Script) -> Option<(usize, TableChange)> {
+    pub(super) fn next(&mut self, script: &Script) -> Option<(usize, Command)> {
         let (table, random) = (script.world.table()?, &mut self.random);
         let groups = Vec::from_iter(table.key_ranges().map(|(group, _)| group));
         let change = match (&table.order, random.u8(..40)) {
@@ -48,16 +49,29 @@ impl Regrouper {
                 TableChange::Split { founded: 1, at: slots.start.midpoint(slots.end), shards: 2, shard: None }
             }
             (None, 0..2) => TableChange::SplitAtKey { key: random.choice(&self.keys)?.clone(), shards: 2 },
+            (_, 2) if random.u8(..8) == 0 => {
+                let group = random.choice(groups)?;
+                let (voters, nodes) = (&table.placing.of(group)?.voters, script.world.machines.iter());
+                let guests =
+                    nodes.map(|machine| raft::NodeId(machine.node)).filter(|node| !voters.contains(node));
+                let to = random.choice(Vec::from_iter(guests))?;
+                let order = ReplicaMove { from: random.choice(voters).copied(), to: Some(to) };
+                let change = PlacingChange::Order { group, order };
+                return Some((random.usize(..NODES), Command::Placing { founded: 1, change }));
+            }
             _ => return None,
         };
-        Some((random.usize(..NODES), change))
+        Some((random.usize(..NODES), Command::Table(change)))
     }
 }
 
-/// Three nodes of two shards, whose map regroups at these keys, and around the keys of locks.
+/// Three nodes of two shards, or five with three replicas, whose map regroups at these keys and around the keys of locks.
 fn growing(random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
-    let entry_bytes_max = [usize::MAX, 16 << 10][random.usize(..2)];
-    let mut programs = Programs::of(Script::begin(random.fork(), trace, 3, |profile| {
+    let (entry_bytes_max, nodes) = ([usize::MAX, 16 << 10][random.usize(..2)], [3, 5][random.usize(..2)]);
+    let mut programs = Programs::of(Script::begin(random.fork(), trace, nodes, |profile| {
+        let placement =
+            Placement { replicas: 3, zones: 0, replace_after_us: 600_000_000, is_restless: false };
+        profile.placement = (nodes > 3).then_some(placement);
         (profile.program, profile.shards) = (Some(MAP), 2);
         profile.entry_bytes_max = profile.entry_bytes_max.min(entry_bytes_max);
     }));
@@ -94,7 +108,8 @@ fn disturb(programs: &mut Programs, random: &mut Rng, begin: impl Fn(&mut Progra
 fn end(mut programs: Programs) {
     programs.regrouper = None;
     programs.find("the end of the last move", |programs| {
-        programs.script.world.table_unrest().is_none().then_some(())
+        let world = &programs.script.world;
+        world.table_unrest().or(world.placing_unrest()).is_none().then_some(())
     });
     let has_moved = programs.script.world.table().is_some_and(|table| table.ranges.version(GroupId(1)).0 > 0);
     programs.script.claim(has_moved, "no range has changed");

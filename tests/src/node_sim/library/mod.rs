@@ -63,7 +63,7 @@ impl Programs {
                 tasks.run(Duration::from_micros(world.now_us));
                 if let Some(node) = here.running() {
                     let own = order.iter().filter(|(at, _)| *at == machine);
-                    own.for_each(|(_, change)| ringraft::simulation::regroup(node, change.clone()));
+                    own.for_each(|(_, command)| ringraft::simulation::order(node, command));
                     node.take_calls(now);
                 }
                 world.wake_all(machine);

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use machine::call::completion::{Completer, Completion, completion};
-use machine::call::reading::SnapshotQuery;
+use machine::call::reading::{Hold, LocalSnapshot, SnapshotQuery};
 use machine::call::request::Request;
 use machine::call::{CallAnswer, Outcome, reply};
 use machine::format::Format;
@@ -89,6 +89,18 @@ struct Call {
     /// The route that has refused it, and since when it has had none.
     refused: Option<(Route, Duration)>,
     caller: Completer<CallAnswer>,
+}
+
+impl Call {
+    /// Ends a call that is not on its way.
+    fn fail(self, outcome: Outcome) {
+        self.caller.complete((outcome_of(&self.request, outcome), Vec::new()));
+    }
+}
+
+/// The outcome of all sendings of a request, by that of the last one.
+fn outcome_of(request: &Sending, last: Outcome) -> Outcome {
+    if request.doubt.is_some() && last != Outcome::Done { Outcome::Unknown } else { last }
 }
 
 /// A call on its way. It wakes when its answer has come.
@@ -184,6 +196,7 @@ impl Router {
             group,
             way,
             epoch: to.ok().and_then(Route::epoch),
+            doubt: None,
             is_write,
             is_typed: true,
             is_urgent: false,
@@ -267,7 +280,7 @@ impl Router {
                 (spans.first().map_or(routes.home, |own| routes.of(&own.start)).group(), Way::Across)
             }
             (None, _) => {
-                call.caller.complete((Outcome::Spans, Vec::new()));
+                call.fail(Outcome::Spans);
                 return Ok(None);
             }
         };
@@ -299,7 +312,7 @@ impl Router {
                             .is_some_and(|(_, since)| now >= since.saturating_add(ROUTED_WITHIN)) =>
                     {
                         state.order.remove(number, &call.keys);
-                        call.caller.complete((Outcome::Refused, Vec::new()));
+                        call.fail(Outcome::Refused);
                     }
                     Err(call) => drop(state.waiting.insert(number, call)),
                 }
@@ -341,7 +354,7 @@ impl Router {
                 let state = &mut *lock(&self.0.state);
                 for (number, call) in std::mem::take(&mut state.waiting) {
                     state.order.remove(number, &call.keys);
-                    call.caller.complete((Outcome::Stopping, Vec::new()));
+                    call.fail(Outcome::Stopping);
                 }
             }
             self.advance();
@@ -407,11 +420,13 @@ impl Wake for Flight {
         else {
             return;
         };
-        let ((call, _), Flight(router, _)) = (open.take().expect("it was just polled"), &*self);
+        let ((mut call, _), Flight(router, _)) = (open.take().expect("it was just polled"), &*self);
         drop(open);
         let mut answered = lock(&router.0.answered);
-        let (is_due, caller) = match answer {
-            Some((Outcome::Outdated, _)) if call.refused.is_some() => {
+        let last = answer.as_ref().map(|(outcome, _)| outcome_of(&call.request, *outcome));
+        let (is_due, caller) = match &answer {
+            Some((Outcome::Outdated, body)) if call.refused.is_some() => {
+                call.request.doubt = router.0.link.doubt_in(body).or(call.request.doubt);
                 answered.outdated.push(call);
                 (std::mem::take(&mut answered.is_awaited) || answered.outdated.len() == 1, None)
             }
@@ -425,7 +440,9 @@ impl Wake for Flight {
         if is_due {
             router.advance_later();
         }
-        caller.zip(answer).into_iter().for_each(|(caller, answer)| caller.complete(answer));
+        if let (Some(caller), Some(outcome), Some((_, bytes))) = (caller, last, answer) {
+            caller.complete((outcome, bytes));
+        }
     }
 }
 
@@ -442,6 +459,14 @@ impl Link for Router {
 
     fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
         self.0.link.demand_snapshot(group)
+    }
+
+    fn leads(&self, group: GroupId) -> bool {
+        self.0.link.leads(group)
+    }
+
+    fn take_held(&self, group: GroupId, hold: Hold) -> Option<LocalSnapshot> {
+        self.0.link.take_held(group, hold)
     }
 
     fn wants_fallback(&self) -> bool {

@@ -1,23 +1,24 @@
-//! A snapshot of a growing map: a *cut*, which is one snapshot at the leader of each range, all of one moment.
+//! A snapshot of a growing map: a *cut*, which is one snapshot of each range, all of one moment.
 //!
 //! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
 //! which counts only if all that it has read so far is unchanged.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::try_join_all;
-use machine::call::reading::{Course, Hold, Page, Reading, SnapshotQuery};
-use machine::call::request;
+use machine::call::reading::{Course, Page, Reading};
 use machine::{MISSING, Marks, Span};
 use serde_bytes::ByteBuf;
 
 use super::Cursor;
+use super::range_snapshot::{RangeSnapshot, Routed};
+use super::source::Dated;
 use crate::link::lock;
 use crate::map::command::Reads;
 use crate::map::keys::{DATA, behind, span_under};
-use crate::map::ranges::Router;
 use crate::map::ranges::routes::{Ask, Held};
-use crate::map::{Expiry, LOCKS, MapError, MapMachine, wrong_answer};
+use crate::map::{Expiry, LOCKS, MapError, wrong_answer};
 
 /// The ranges of a growing map that a snapshot has from its beginning.
 #[derive(Clone)]
@@ -28,14 +29,20 @@ pub(in crate::map) enum Scope {
 }
 
 pub(super) struct Cut {
-    router: Router,
+    map: Routed,
     pieces: Mutex<Pieces>,
     /// All that it has fetched, while it may be taken anew. Its reads then take turns.
     fetched: Option<futures_util::lock::Mutex<Reads>>,
 }
 
+/// Some keys of the program, and the snapshot of their range. The home can have two pieces.
+struct Piece {
+    keys: Span,
+    snapshot: Arc<RangeSnapshot>,
+}
+
 struct Pieces {
-    held: Arc<[Held]>,
+    held: Arc<[Piece]>,
     /// The keys that it has needed.
     wanted: Vec<Span>,
 }
@@ -46,19 +53,19 @@ fn of_program(Span { start, end }: &Span) -> Span {
     Span { start: start.get(1..).unwrap_or_default().to_vec(), end: end.map(<[u8]>::to_vec) }
 }
 
-fn place_of(held: &[Held], key: &[u8]) -> Option<usize> {
+fn place_of(held: &[Piece], key: &[u8]) -> Option<usize> {
     held.partition_point(|piece| *piece.keys.start <= *key)
         .checked_sub(1)
         .filter(|place| held[*place].keys.contains(key))
 }
 
 impl Cut {
-    pub(super) async fn open(router: Router, scope: Scope) -> Result<Cut, MapError> {
+    pub(super) async fn open(map: Routed, scope: Scope) -> Result<Cut, MapError> {
         let (wanted, fetched) = match scope {
             Scope::All => (Vec::new(), None),
             Scope::AsRead(wanted) => (wanted, Some(Reads::default().into())),
         };
-        let cut = Cut { router, pieces: Pieces { held: Arc::new([]), wanted }.into(), fetched };
+        let cut = Cut { map, pieces: Pieces { held: Arc::new([]), wanted }.into(), fetched };
         if cut.fetched.is_none() {
             cut.take(vec![Span::ALL], None).await?;
         }
@@ -67,15 +74,16 @@ impl Cut {
 
     pub(super) fn cursor(&self) -> Cursor {
         let (held, mut marks) = (self.held(), Marks::default());
-        held.iter().for_each(|piece| marks.raise(&span_under(DATA, &piece.keys), piece.hold.revision));
-        Cursor { floor: held.first().map_or(0, |first| first.hold.floor), revision: 0, marks }
+        held.iter()
+            .for_each(|piece| marks.raise(&span_under(DATA, &piece.keys), piece.snapshot.hold.revision));
+        Cursor { floor: held.first().map_or(0, |first| first.snapshot.hold.floor), revision: 0, marks }
     }
 
     pub(super) fn wanted(&self) -> Vec<Span> {
         lock(&self.pieces).wanted.clone()
     }
 
-    fn held(&self) -> Arc<[Held]> {
+    fn held(&self) -> Arc<[Piece]> {
         Arc::clone(&lock(&self.pieces).held)
     }
 
@@ -87,43 +95,53 @@ impl Cut {
             Vec::from_iter(self.wanted().into_iter().chain(before.iter().map(|piece| piece.keys.clone())));
         let reads = fetched.filter(|_| !before.is_empty() && !machine::mutant!("growing.cut_not_checked"));
         let reads = reads.map(|reads| Box::new(Reads { at: (floor, 0), marks, ..reads.clone() }));
+        let (_, router) = &self.map;
         let held = loop {
-            let routes = self.router.routes();
+            let routes = router.routes();
             let mut all = spans.iter().flat_map(|span| routes.pieces(span)).map(|(_, route)| route);
             let route = all.next().unwrap_or(routes.home);
             if reads.is_some() || all.any(|other| other != route) {
-                let answer =
-                    self.router.ask::<Option<Vec<Held>>>(Err(route.group()), Ask::Cut(spans, reads).encode());
-                break answer.await?.ok_or_else(wrong_answer)?.1.ok_or(MapError::Expired(Expiry::Changed))?;
+                let answer = router.ask::<Option<_>>(Err(route.group()), Ask::Cut(spans, reads).encode());
+                let held = answer.await?.ok_or_else(wrong_answer)?.1;
+                break self.pieces_of(held.ok_or(MapError::Expired(Expiry::Changed))?);
             }
-            match self
-                .router
-                .ask::<Hold>(Ok(route), request::snapshot::<MapMachine>(&SnapshotQuery::Open))
-                .await?
-            {
-                Some((_, hold)) => {
+            match RangeSnapshot::open(&self.map, route).await?.map(Arc::new) {
+                Some(snapshot) => {
                     let own = routes.pieces(&Span::ALL).into_iter().filter(|(_, own)| *own == route);
-                    break own.map(|(keys, _)| Held { keys, route, hold }).collect();
+                    break own.map(|(keys, _)| Piece { keys, snapshot: Arc::clone(&snapshot) }).collect();
                 }
-                None => self.router.await_change(route).await?,
+                None => router.await_change(route).await?,
             }
         };
-        lock(&self.pieces).held = held.into();
-        self.close(&before);
+        lock(&self.pieces).held = held;
         Ok(())
     }
 
-    fn close(&self, held: &[Held]) {
-        for Held { route, hold, .. } in held {
-            let close = request::snapshot::<MapMachine>(&SnapshotQuery::Close(*hold));
-            drop(self.router.send(Ok(route.at_any_version()), false, close));
-        }
+    /// The pieces that a coordinator has had the leaders hold.
+    fn pieces_of(&self, held: Vec<Held>) -> Arc<[Piece]> {
+        let mut snapshots = BTreeMap::new();
+        let piece = |Held { keys, route, hold }| {
+            let own =
+                snapshots.entry(route).or_insert_with(|| RangeSnapshot::held(&self.map, route, hold).into());
+            Piece { keys, snapshot: Arc::clone(own) }
+        };
+        held.into_iter().map(piece).collect()
     }
 
-    async fn read_at(&self, Held { route, hold, .. }: &Held, reading: Reading) -> Result<Page, MapError> {
-        let query = request::snapshot::<MapMachine>(&SnapshotQuery::Read(*hold, reading));
-        let answer = self.router.ask::<Option<Page>>(Ok(route.at_any_version()), query).await?;
-        answer.and_then(|(_, page)| page).ok_or(MapError::Expired(Expiry::NotHeld))
+    async fn read_at(&self, piece: &Piece, reading: Reading) -> Result<Page, MapError> {
+        piece.snapshot.read(&self.map.0, reading).await
+    }
+
+    /// The value of a key of the machine, if it can be had without waiting.
+    pub(super) fn get_now(&self, key: &[u8]) -> Option<Dated> {
+        let mut fetched = match &self.fetched {
+            Some(fetched) => Some(fetched.try_lock()?),
+            None => None,
+        };
+        let (held, own) = (self.held(), key.strip_prefix(&[DATA])?);
+        let found = held[place_of(&held, own)?].snapshot.get_now(key)?;
+        fetched.iter_mut().for_each(|fetched| fetched.keys.push((ByteBuf::from(own), found.0.is_some())));
+        Some(found)
     }
 
     pub(super) async fn read(&self, reading: Reading) -> Result<Page, MapError> {
@@ -143,13 +161,13 @@ impl Cut {
         let missing = keys.iter().filter(|key| place_of(&held, &key[1..]).is_none());
         let mut missing = Vec::from_iter(missing.map(|key| Span::of_key(&key[1..])));
         if !missing.is_empty() {
-            let routes = self.router.routes();
+            let routes = self.map.1.routes();
             if missing.len() > routes.all().count() {
                 missing = Vec::from_iter(missing.into_iter().reduce(Span::hull));
             }
             self.take(missing, fetched.as_deref()).await?;
         }
-        let (held, mut asked) = (self.held(), std::collections::BTreeMap::<usize, Vec<ByteBuf>>::new());
+        let (held, mut asked) = (self.held(), BTreeMap::<usize, Vec<ByteBuf>>::new());
         let places = Option::<Vec<_>>::from_iter(keys.iter().map(|key| place_of(&held, &key[1..])));
         let places = places.ok_or_else(wrong_answer)?;
         places.iter().zip(keys).for_each(|(place, key)| asked.entry(*place).or_default().push(key.clone()));
@@ -157,8 +175,7 @@ impl Cut {
             self.read_at(&held[place], Reading::Keys(keys)).await.map(|page| (place, page))
         });
         let (pages, mut page, mut found) = (try_join_all(reads).await?, Page::default(), Vec::new());
-        let mut rows: std::collections::BTreeMap<_, _> =
-            pages.iter().map(|(place, page)| (*place, page.rows())).collect();
+        let mut rows: BTreeMap<_, _> = pages.iter().map(|(place, page)| (*place, page.rows())).collect();
         for (key, row) in keys.iter().zip(places.iter().map_while(|place| rows.get_mut(place)?.next())) {
             row.encode(&mut page.rows);
             found.extend(key.strip_prefix(&[DATA]).map(|key| (ByteBuf::from(key), row.revision != MISSING)));
@@ -180,7 +197,7 @@ impl Cut {
             let held = self.held();
             let mut pieces = held.iter().map(|piece| (piece, piece.keys.and(&rest)));
             let Some((piece, mut keys)) = pieces.find(|(_, keys)| !keys.is_empty() && is_front(keys)) else {
-                let mut pieces = self.router.routes().pieces(&rest);
+                let mut pieces = self.map.1.routes().pieces(&rest);
                 pieces.retain(|(keys, _)| is_front(keys));
                 self.take(pieces.into_iter().map(|(keys, _)| keys).collect(), fetched.as_deref()).await?;
                 continue;
@@ -208,11 +225,5 @@ impl Cut {
             }
         }
         Ok(Page::default())
-    }
-}
-
-impl Drop for Cut {
-    fn drop(&mut self) {
-        self.close(&self.held());
     }
 }

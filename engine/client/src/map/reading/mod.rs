@@ -2,6 +2,7 @@
 
 pub(super) mod cut;
 pub(super) mod draft;
+mod range_snapshot;
 mod scan;
 pub(super) mod source;
 mod walk;

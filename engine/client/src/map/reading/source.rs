@@ -19,7 +19,7 @@ use crate::map::{Expiry, MapError, MapMachine, Router, wrong_answer};
 /// A stale snapshot waits this often for a busy replica, since there may be no leader to turn to.
 const STALE_WAITS: u32 = 60;
 
-type LocalKeys = Arc<dyn Readable + Send + Sync>;
+pub(super) type LocalKeys = Arc<dyn Readable + Send + Sync>;
 
 /// The value of a key, and its revision.
 pub(in crate::map) type Dated = (Option<Vec<u8>>, u64);
@@ -41,11 +41,11 @@ enum Place {
     /// With its floor and its revision.
     Here(LocalKeys, u64, u64),
     Leader(Hold),
-    Ranges(Cut),
+    Ranges(Box<Cut>),
 }
 
 /// Runs a read on this thread, or on another if it needs the disk and this one belongs to an executor.
-async fn locally<T: Send + 'static>(
+pub(super) async fn locally<T: Send + 'static>(
     group: &Handle<MapMachine>,
     keys: &LocalKeys,
     read: impl Fn(&dyn Readable, Disk) -> Result<T, Unread> + Send + 'static,
@@ -63,6 +63,17 @@ async fn locally<T: Send + 'static>(
     })
 }
 
+/// The value of a key in a local snapshot, unless that needs the disk.
+#[inline]
+pub(super) fn get_now(keys: &LocalKeys, key: &[u8]) -> Option<Dated> {
+    let mut found = (None, MISSING);
+    let mut look = |stored: &[u8]| {
+        let (revision, value) = split(stored);
+        found = (Some(value.to_vec()), revision);
+    };
+    keys.get(key, Disk::Avoid, &mut look).ok().map(|()| found)
+}
+
 impl Source {
     pub(in crate::map) async fn open(
         group: Handle<MapMachine>,
@@ -70,8 +81,9 @@ impl Source {
         scope: Scope,
     ) -> Result<Source, MapError> {
         loop {
-            if let Some(router) = Router::of(group.group()) {
-                return Ok(Source { place: Place::Ranges(Cut::open(router.clone(), scope).await?), group });
+            if let Some(router) = Router::of(group.group()).filter(|router| !router.routes().is_unchanged()) {
+                let cut = Cut::open((group.clone(), router.clone()), scope).await?;
+                return Ok(Source { place: Place::Ranges(cut.into()), group });
             }
             match Source::open_whole(&group, age).await {
                 Err(MapError::Read(QueryError::SeveralRanges)) => {}
@@ -94,7 +106,7 @@ impl Source {
         if let Place::Ranges(cut) = &self.place { cut.wanted() } else { Vec::new() }
     }
 
-    /// Opens a snapshot of a map that does not grow.
+    /// Opens a snapshot of a map that has never split.
     async fn open_whole(group: &Handle<MapMachine>, age: Age) -> Result<Place, MapError> {
         for _ in 0..if age == Age::Any { STALE_WAITS } else { 1 } {
             let Some(at_least) = group.group().demand_snapshot() else { break };
@@ -105,6 +117,9 @@ impl Source {
             if let Some(awaited) = at_least(revision)
                 && let Some((revision, keys)) = awaited.await
             {
+                if keys.range().version > 0 {
+                    break;
+                }
                 drop(at_least);
                 let floor = locally(group, &keys, floor_of).await?;
                 return Ok(Place::Here(keys, floor, revision));
@@ -129,12 +144,11 @@ impl Source {
     /// The value of a key, if it can be had without waiting.
     #[inline]
     pub(super) fn get_now(&self, key: &[u8]) -> Option<Dated> {
-        let (Place::Here(keys, ..), mut found) = (&self.place, (None, MISSING)) else { return None };
-        let mut look = |stored: &[u8]| {
-            let (revision, value) = split(stored);
-            found = (Some(value.to_vec()), revision);
-        };
-        keys.get(key, Disk::Avoid, &mut look).ok().map(|()| found)
+        match &self.place {
+            Place::Here(keys, ..) => get_now(keys, key),
+            Place::Leader(_) => None,
+            Place::Ranges(cut) => cut.get_now(key),
+        }
     }
 
     pub(super) async fn get_many(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Dated>, MapError> {

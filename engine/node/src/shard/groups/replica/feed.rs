@@ -9,9 +9,9 @@ use raft::{Entry, EntryId, Index, NodeId, Time};
 use smallvec::SmallVec;
 
 use super::machine::Machine;
-use crate::app::Addressee;
+use crate::app::{Addressee, Changes};
 use crate::request::control::Inquiry;
-use crate::request::feed::{Changes, Outcomes, Poll, Portion, RequestId};
+use crate::request::feed::{Outcomes, Poll, Portion, RequestId};
 use crate::request::origin::{ANSWER_BYTES_MAX, Origin};
 
 /// Events are kept for one to two times this long, and a poll for this long.

@@ -510,8 +510,10 @@ impl Replica {
         let tells_changes = match &mut self.feed {
             // A paused task and a round keep the facts with which they began.
             Some(feed) if !self.task.is_paused() && self.round.is_none() => {
-                let is_wanted =
-                    conditions.tells_changes || turn.directory.has_remote_listeners.load(Ordering::Relaxed);
+                // The changes of a machine have their values, and are kept only while a guest polls for them.
+                let is_wanted = conditions.tells_changes
+                    || turn.directory.has_remote_listeners.load(Ordering::Relaxed)
+                        && !turn.directory.machine.has_versions;
                 feed.tells_changes(turn.now, is_wanted, self.raft.applied_index())
             }
             _ => conditions.tells_changes,

@@ -6,10 +6,10 @@ use raft::{GroupId, Index, NodeId, Time};
 
 use super::Router;
 use super::guest::Guest;
-use crate::app::Fed;
+use crate::app::{Changes, Fed};
 use crate::request::Outcome;
 use crate::request::bulletin::Bulletin;
-use crate::request::feed::{Changes, Outcomes, Poll, Portion};
+use crate::request::feed::{Outcomes, Poll, Portion};
 use crate::shard::answers::Answers;
 use crate::shard::peers::Peers;
 use crate::shard::turn::Turn;
@@ -40,7 +40,7 @@ impl Router {
             bulletin.term = raft::Term(0); // the term of a candidate may be later than its leader's
         }
         let told = turn.directory.access.is_settled().then_some(bulletin.applied);
-        let has_changes = told.is_some() && turn.directory.has_tracking_clients();
+        let has_changes = told.is_some() && turn.directory.wants_changes_of(group);
         let guest = Guest {
             group,
             leader,
@@ -100,7 +100,7 @@ impl Router {
     pub(crate) fn poll(&mut self, turn: &Turn, peers: &mut Peers, stays: bool) {
         let Some(guest) = &mut self.guest else { return };
         let (Some(leader), Some(after)) = (guest.leader, guest.told) else { return };
-        let changes = match (turn.directory.has_tracking_clients(), guest.has_changes) {
+        let changes = match (turn.directory.wants_changes_of(guest.group), guest.has_changes) {
             (false, _) => Changes::Unwanted,
             (true, false) => Changes::Begin,
             (true, true) => Changes::GoOn,
@@ -134,12 +134,17 @@ impl Router {
         Some(self.fed(turn, portion))
     }
 
-    fn fed(&mut self, turn: &Turn, Portion { has_gap, lacks_changes, events, .. }: Portion) -> Fed {
+    fn fed(&mut self, turn: &Turn, Portion { poll, has_gap, lacks_changes, events, .. }: Portion) -> Fed {
         let with_writer = |(identified, bytes): (Option<_>, Vec<u8>)| {
             let writer = identified.and_then(|identified| self.writers.find(identified)?.writer());
             (writer.map(|(shard, socket)| (shard.unwrap_or(turn.shard), socket)), bytes)
         };
-        Fed { has_gap, lacks_changes, events: events.into_iter().map(with_writer).collect() }
+        Fed {
+            has_gap,
+            lacks_changes,
+            changes: poll.changes,
+            events: events.into_iter().map(with_writer).collect(),
+        }
     }
 
     /// An entry that was committed before any request that is forwarded now.

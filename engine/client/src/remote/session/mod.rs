@@ -3,27 +3,30 @@
 //! A command without an id gets one: the session's and a *slot*, which later commands use again with higher numbers. So it can
 //! be sent any number of times, and a group keeps as many replies for a client as that has calls under way.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod connections;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::task::Waker;
 use std::time::Duration;
 
 use machine::call::completion::Completer;
 use machine::call::{CallAnswer, Outcome, request};
 use raft::GroupId;
 
+pub(super) use self::connections::Connection;
+use self::connections::{Connections, Rank};
 use super::wire::{CALLS_MAX, Packet, PacketKind, target_of};
 use crate::error::{QueryError, WatchError};
-use crate::link::Sending;
 use crate::link::feed::{Feed, Note};
+use crate::link::{Doubt, Sending};
 
 /// The most calls, and bytes of them, that wait.
 const WAITING_MAX: (usize, usize) = (1 << 20, 256 << 20);
 /// No call is added to a longer buffer of unsent bytes.
 pub(super) const OUT_BYTES: usize = 256 << 10;
 
-/// Orders the calls that wait: whether a call is not urgent, and its number.
-type Rank = (bool, u64);
-
-#[derive(Default)]
 pub(super) struct Session {
     id: [u8; 16],
     timeout: Duration,
@@ -33,16 +36,13 @@ pub(super) struct Session {
     count: u64,
     calls: BTreeMap<u64, OpenCall>,
     bytes: usize,
-    unsent: BTreeSet<Rank>,
-    /// Calls that are sent again at the next tick.
-    refused: Vec<Rank>,
-    under_way: usize,
+    pub(super) connections: Connections,
     /// The count of slots, and those that are free.
     slots: (u32, Vec<u32>),
     /// When a call last succeeded. A call that waits behind others does not time out.
     progress: Duration,
     watches: HashMap<u64, OpenWatch>,
-    /// For each group: the revision up to which this connection has brought all changes.
+    /// For each group: the revision up to which the main connection has brought all changes.
     covered: HashMap<u64, u64>,
     /// Unsent packets about watches.
     out: Vec<u8>,
@@ -52,7 +52,10 @@ struct OpenCall {
     request: Sending,
     bytes: usize,
     made: Duration,
-    slot: Option<u32>,
+    /// The slot and the number of its id, once it has one.
+    id: Option<Doubt>,
+    /// `None`: it waits for one.
+    connection: Option<Connection>,
     is_under_way: bool,
     /// An earlier sending may have been applied.
     is_in_doubt: bool,
@@ -82,8 +85,21 @@ impl OpenWatch {
 }
 
 impl Session {
-    pub(super) fn new(id: [u8; 16], timeout: Duration) -> Session {
-        Session { id, timeout, ..Session::default() }
+    pub(super) fn new(id: [u8; 16], timeout: Duration, main_thread: Waker) -> Session {
+        Session {
+            id,
+            timeout,
+            epoch: 0,
+            count: 0,
+            calls: BTreeMap::new(),
+            bytes: 0,
+            connections: Connections::new(main_thread),
+            slots: (0, Vec::new()),
+            progress: Duration::ZERO,
+            watches: HashMap::new(),
+            covered: HashMap::new(),
+            out: Vec::new(),
+        }
     }
 
     pub(super) fn has_calls(&self) -> bool {
@@ -101,16 +117,26 @@ impl Session {
         }
         (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
         let call = OpenCall {
-            request,
             bytes,
             made: now,
-            slot: None,
+            id: None,
+            connection: None,
             is_under_way: false,
-            is_in_doubt: false,
+            is_in_doubt: request.doubt.is_some(),
+            request,
             caller,
         };
-        self.unsent.insert(call.rank(self.count));
         self.calls.insert(self.count, call);
+        self.enqueue(self.count);
+    }
+
+    /// Gives a call to its connection, unless it has to wait for one.
+    fn enqueue(&mut self, id: u64) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        call.connection = self.connections.choose(id, &call.request);
+        if let Some(outbox) = call.connection.and_then(|connection| self.connections.outbox(connection)) {
+            outbox.add(call.rank(id));
+        }
     }
 
     pub(super) fn watch(&mut self, group: GroupId, prefix: &[u8], feed: Feed) -> u64 {
@@ -128,38 +154,44 @@ impl Session {
         }
     }
 
-    /// Appends what is to be sent.
-    pub(super) fn poll_out(&mut self, out: &mut Vec<u8>) {
-        out.append(&mut self.out);
+    /// Appends what is to be sent on a connection.
+    pub(super) fn poll_out(&mut self, connection: Connection, out: &mut Vec<u8>) {
+        let Some(outbox) = self.connections.outbox(connection) else { return };
+        if connection == Connection::MAIN {
+            out.append(&mut self.out);
+        }
         while out.len() < OUT_BYTES
-            && self.under_way + self.refused.len() < CALLS_MAX
-            && let Some((_, id)) = self.unsent.pop_first()
+            && outbox.under_way + outbox.refused.len() < CALLS_MAX
+            && let Some((_, id)) = outbox.unsent.pop_first()
         {
-            let Some(OpenCall { request, slot, is_under_way, .. }) = self.calls.get_mut(&id) else {
+            let Some(OpenCall { request, id: own, is_under_way, .. }) = self.calls.get_mut(&id) else {
                 continue;
             };
-            if request.is_write && request.is_typed && slot.is_none() {
-                let (count, free) = &mut self.slots;
-                *count += u32::from(free.is_empty());
-                let slot = slot.insert(free.pop().unwrap_or(*count));
-                self.count += 1;
-                request::add_id(
-                    &mut request.bytes,
-                    &[&self.id[..], &slot.to_le_bytes()].concat(),
-                    self.count,
-                );
+            if request.is_write && request.is_typed && own.is_none() {
+                let Doubt { slot, sequence } = *own.insert(request.doubt.unwrap_or_else(|| {
+                    let (count, free) = &mut self.slots;
+                    (*count, self.count) = (*count + u32::from(free.is_empty()), self.count + 1);
+                    Doubt { slot: free.pop().unwrap_or(*count), sequence: self.count }
+                }));
+                request::add_id(&mut request.bytes, &[&self.id[..], &slot.to_le_bytes()].concat(), sequence);
             }
             let kind = if request.is_write { PacketKind::Write } else { PacketKind::Read };
             Packet { kind, id, number: target_of(request.group, request.way), body: &request.bytes }
                 .encode_request(out);
-            (*is_under_way, self.under_way) = (true, self.under_way + 1);
+            (*is_under_way, outbox.under_way) = (true, outbox.under_way + 1);
         }
     }
 
-    pub(super) fn handle_packet(&mut self, now: Duration, Packet { kind, id, number, body }: Packet<'_>) {
+    pub(super) fn handle_packet(&mut self, now: Duration, connection: Connection, packet: Packet<'_>) {
+        let Packet { kind, id, number, body } = packet;
         match (kind, self.watches.get_mut(&id)) {
             (PacketKind::Answer, _) => {
-                self.handle_answer(now, id, Outcome::from_wire(number.to_le_bytes()[0]), body)
+                self.handle_answer(now, (connection, id), Outcome::from_wire(number.to_le_bytes()[0]), body)
+            }
+            (PacketKind::Leader, _) => {
+                if let (Ok(group), Ok(address)) = (id.try_into(), str::from_utf8(body)) {
+                    self.connections.handle_leader(now, GroupId(group), address);
+                }
             }
             (PacketKind::Ping, _) => drop(self.covered.insert(id, number)),
             (PacketKind::Changes, Some(watch)) => watch.feed.push(Note::Changes(number, body.into())),
@@ -172,17 +204,28 @@ impl Session {
         }
     }
 
-    fn handle_answer(&mut self, now: Duration, id: u64, outcome: Outcome, body: &[u8]) {
-        let Some(call) = self.calls.get_mut(&id).filter(|call| call.is_under_way) else { return };
-        (call.is_under_way, self.under_way) = (false, self.under_way - 1);
+    fn handle_answer(
+        &mut self,
+        now: Duration,
+        (connection, id): (Connection, u64),
+        outcome: Outcome,
+        body: &[u8],
+    ) {
+        let is_awaited = |call: &&mut OpenCall| call.is_under_way && call.connection == Some(connection);
+        let (Some(call), Some(outbox)) =
+            (self.calls.get_mut(&id).filter(is_awaited), self.connections.outbox(connection))
+        else {
+            return;
+        };
+        (call.is_under_way, outbox.under_way) = (false, outbox.under_way - 1);
         call.is_in_doubt |= outcome == Outcome::Unknown && call.request.is_write;
         let may_repeat =
             now.saturating_sub(call.made) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
         match outcome {
             Outcome::NotLeader | Outcome::Refused | Outcome::Busy | Outcome::Unknown if may_repeat => {
-                return self.refused.push(call.rank(id));
+                return outbox.refused.push(call.rank(id));
             }
-            Outcome::TooLong => return self.refused.push(call.rank(id)),
+            Outcome::TooLong => return outbox.refused.push(call.rank(id)),
             Outcome::Done => self.progress = now,
             _ => {}
         }
@@ -191,17 +234,30 @@ impl Session {
 
     fn finish(&mut self, id: u64, outcome: Outcome, body: &[u8]) {
         let Some(call) = self.calls.remove(&id) else { return };
-        self.unsent.remove(&call.rank(id));
-        self.slots.1.extend(call.slot);
-        (self.bytes, self.under_way) =
-            (self.bytes - call.bytes, self.under_way - usize::from(call.is_under_way));
+        self.bytes -= call.bytes;
+        if let Some(outbox) = call.connection.and_then(|connection| self.connections.outbox(connection)) {
+            outbox.unsent.remove(&call.rank(id));
+            outbox.under_way -= usize::from(call.is_under_way);
+            self.connections.note_end(&call.request).into_iter().for_each(|held| self.enqueue(held));
+        }
         let is_unknown = outcome != Outcome::Done && (call.is_in_doubt || call.is_under_way);
-        call.caller.complete((if is_unknown { Outcome::Unknown } else { outcome }, body.to_vec()));
+        let answer = match call.id.or(call.request.doubt) {
+            // Its slot stays in use for the sending to its new range.
+            Some(doubt) if is_unknown && outcome == Outcome::Outdated => (outcome, doubt.encode()),
+            own => {
+                self.slots.1.extend(own.map(|own| own.slot));
+                let body = if outcome == Outcome::Outdated { &[] } else { body };
+                (if is_unknown { Outcome::Unknown } else { outcome }, body.to_vec())
+            }
+        };
+        call.caller.complete(answer);
     }
 
-    /// Repeats the refused calls, and ends those whose time is up.
-    pub(super) fn tick(&mut self, now: Duration) {
-        self.unsent.extend(self.refused.drain(..));
+    /// Repeats the refused calls of a connection, and ends all calls whose time is up.
+    pub(super) fn tick(&mut self, now: Duration, connection: Connection) {
+        if let Some(outbox) = self.connections.outbox(connection) {
+            outbox.unsent.extend(outbox.refused.drain(..));
+        }
         while let Some((&id, call)) = self.calls.first_key_value()
             && now.saturating_sub(call.made.max(self.progress)) >= self.timeout
         {
@@ -209,11 +265,16 @@ impl Session {
         }
     }
 
-    /// The connection is lost, and the next one gets all again.
-    pub(super) fn handle_loss(&mut self, now: Duration) {
-        let lost: Vec<u64> =
-            self.calls.iter().filter(|(_, call)| call.is_under_way).map(|(id, _)| *id).collect();
-        lost.into_iter().for_each(|id| self.handle_answer(now, id, Outcome::Unknown, &[]));
+    /// A connection is lost. The main one, or the next in its place, gets all of its calls again.
+    pub(super) fn handle_loss(&mut self, now: Duration, connection: Connection) {
+        let lost = Vec::from_iter(self.calls.iter().filter(|(_, call)| call.is_under_way).map(|(id, _)| *id));
+        lost.into_iter().for_each(|id| self.handle_answer(now, (connection, id), Outcome::Unknown, &[]));
+        if connection != Connection::MAIN {
+            for (_, id) in self.connections.give_up(now, connection) {
+                self.calls.entry(id).and_modify(|call| call.connection = Some(Connection::MAIN));
+            }
+            return;
+        }
         self.out.clear();
         for (id, watch) in &mut self.watches {
             if std::mem::take(&mut watch.is_live) {
@@ -222,101 +283,18 @@ impl Session {
             watch.encode(*id, &mut self.out);
         }
         self.covered.clear();
-        self.tick(now);
+        self.tick(now, connection);
     }
 
     /// Another cluster answers, as after a restore. Its revisions are not those that the watches have seen, nor its ranges those of the routes.
-    pub(super) fn handle_other_cluster(&mut self) {
+    pub(super) fn handle_other_cluster(&mut self, now: Duration) {
         self.epoch += 1;
+        Vec::from_iter(self.connections.of_leaders()).into_iter().for_each(|old| self.handle_loss(now, old));
         let routed = Vec::from_iter(
             self.calls.iter().filter(|(_, call)| call.request.epoch.is_some()).map(|(id, _)| *id),
         );
         routed.into_iter().for_each(|id| self.finish(id, Outcome::Outdated, &[]));
         self.watches.drain().for_each(|(_, watch)| watch.feed.push(Note::End(WatchError::OtherCluster)));
         self.out.clear();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use machine::call::completion::{Completion, completion};
-    use machine::format::Format;
-
-    use super::*;
-    use crate::map::MapMachine;
-
-    const NOW: Duration = Duration::ZERO;
-    const TIMEOUT: Duration = Duration::from_secs(10);
-
-    fn write(session: &mut Session, is_typed: bool) -> Completion<CallAnswer> {
-        write_as(session, is_typed, false)
-    }
-
-    fn write_as(session: &mut Session, is_typed: bool, is_urgent: bool) -> Completion<CallAnswer> {
-        let (bytes, (caller, answer)) =
-            (request::command::<MapMachine>(Format::Named, &Default::default()).unwrap(), completion());
-        session.call(
-            NOW,
-            Sending {
-                epoch: None,
-                group: GroupId(1),
-                way: crate::link::Way::Group,
-                is_write: true,
-                is_typed,
-                is_urgent,
-                bytes,
-                fallback: None,
-            },
-            caller,
-        );
-        answer
-    }
-
-    fn sent(session: &mut Session) -> Vec<u8> {
-        let mut out = Vec::new();
-        session.poll_out(&mut out);
-        out
-    }
-
-    #[test]
-    fn a_renewal_overtakes_and_the_numbers_of_its_slot_still_rise() {
-        let session = &mut Session::new([7; 16], TIMEOUT);
-        let _answers: Vec<_> = (0..=CALLS_MAX).map(|at| write_as(session, true, at == CALLS_MAX)).collect();
-        let (overtaken, renewal) = (CALLS_MAX as u64, CALLS_MAX as u64 + 1);
-        let slot_and_number =
-            |call: &OpenCall| (call.slot, u64::from_le_bytes(*call.request.bytes.last_chunk().unwrap()));
-        sent(session);
-        let first = slot_and_number(&session.calls[&renewal]);
-        session.handle_answer(NOW, renewal, Outcome::Done, &[]);
-        sent(session);
-        let second = slot_and_number(&session.calls[&overtaken]);
-        assert!((first.0, second.0) == (Some(1), Some(1)) && first.1 < second.1);
-    }
-
-    #[test]
-    fn a_call_that_a_busy_leader_refuses_is_sent_again() {
-        let session = &mut Session::new([7; 16], TIMEOUT);
-        let (_answer, first) = (write(session, false), sent(session));
-        session.handle_answer(NOW, 1, Outcome::Busy, &[]);
-        session.tick(NOW);
-        assert_eq!(sent(session), first);
-    }
-
-    #[test]
-    fn only_a_command_with_an_id_is_sent_again_and_its_doubt_is_never_forgotten() {
-        let session = &mut Session::new([7; 16], TIMEOUT);
-        let (typed, first) = (write(session, true), sent(session));
-        let (raw, _) = (write(session, false), sent(session));
-        session.handle_loss(NOW);
-        assert_eq!((raw.wait().unwrap().0, sent(session)), (Outcome::Unknown, first));
-        session.handle_answer(NOW, 1, Outcome::NoSpace, &[]);
-        assert_eq!(typed.wait().unwrap().0, Outcome::Unknown, "the first sending may have been applied");
-        let (unanswered, _, unsent) = (write(session, true), sent(session), write(session, true));
-        session.tick(TIMEOUT);
-        assert_eq!(
-            [unanswered, unsent].map(|answer| answer.wait().unwrap().0),
-            [Outcome::Unknown, Outcome::Refused]
-        );
-        assert_eq!((session.bytes, session.under_way, &session.slots), (0, 0, &(1, vec![1])));
     }
 }

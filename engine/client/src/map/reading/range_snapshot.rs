@@ -1,0 +1,85 @@
+//! The snapshot of one range of a growing map. It is read in this process if a replica here has it, and else at the leader.
+
+use machine::call::reading::{Hold, Page, RangeState, Reading, SnapshotQuery, floor_of};
+use machine::call::request;
+
+use super::source::{Dated, LocalKeys, get_now, locally};
+use crate::group::Handle;
+use crate::map::ranges::Router;
+use crate::map::ranges::routes::Route;
+use crate::map::{Expiry, MapError, MapMachine};
+
+/// A map and its router.
+pub(super) type Routed = (Handle<MapMachine>, Router);
+
+pub(super) struct RangeSnapshot {
+    pub(super) route: Route,
+    pub(super) hold: Hold,
+    place: Place,
+}
+
+enum Place {
+    Here(LocalKeys),
+    Leader(Router),
+}
+
+impl RangeSnapshot {
+    /// Takes one that has every acknowledged write. `None`: the range has changed.
+    pub(super) async fn open(
+        routed @ (map, router): &Routed,
+        route: Route,
+    ) -> Result<Option<Self>, MapError> {
+        let query = request::snapshot::<MapMachine>;
+        let follower = map.group().link_to_replicas().filter(|link| !link.leads(route.group()));
+        if let Some(at_least) = follower.and_then(|link| link.demand_snapshot(route.group())) {
+            let Some((wanted, ())) = router.ask(Ok(route), query(&SnapshotQuery::Revision)).await? else {
+                return Ok(None);
+            };
+            // The leader has answered at a moment without prepared transactions. A later snapshot needs such a moment too.
+            let settled = RangeState { version: route.version, has_prepared: false };
+            if let Some(awaited) = at_least(wanted)
+                && let Some((revision, keys)) = awaited.await
+                && (revision == wanted || keys.range() == settled)
+            {
+                drop(at_least);
+                let hold = Hold { floor: locally(map, &keys, floor_of).await?, revision, number: 0 };
+                return Ok(Some(RangeSnapshot { route, hold, place: Place::Here(keys) }));
+            }
+        }
+        let answer = router.ask(Ok(route), query(&SnapshotQuery::Open)).await?;
+        Ok(answer.map(|(_, hold)| RangeSnapshot::held(routed, route, hold)))
+    }
+
+    /// One that the leader holds. A leader in this process hands it over.
+    pub(super) fn held((map, router): &Routed, route: Route, hold: Hold) -> RangeSnapshot {
+        let leader = map.group().link_to_replicas().filter(|link| link.leads(route.group()));
+        let local = leader.and_then(|link| link.take_held(route.group(), hold));
+        let place = local.map_or_else(|| Place::Leader(router.clone()), |(_, keys)| Place::Here(keys));
+        RangeSnapshot { route, hold, place }
+    }
+
+    pub(super) async fn read(&self, map: &Handle<MapMachine>, reading: Reading) -> Result<Page, MapError> {
+        match &self.place {
+            Place::Here(keys) => locally(map, keys, move |keys, disk| reading.answer(keys, disk)).await,
+            Place::Leader(router) => {
+                let query = request::snapshot::<MapMachine>(&SnapshotQuery::Read(self.hold, reading));
+                let answer = router.ask::<Option<Page>>(Ok(self.route.at_any_version()), query).await?;
+                answer.and_then(|(_, page)| page).ok_or(MapError::Expired(Expiry::NotHeld))
+            }
+        }
+    }
+
+    /// The value of a key, if it can be had without waiting.
+    pub(super) fn get_now(&self, key: &[u8]) -> Option<Dated> {
+        if let Place::Here(keys) = &self.place { get_now(keys, key) } else { None }
+    }
+}
+
+impl Drop for RangeSnapshot {
+    fn drop(&mut self) {
+        if let Place::Leader(router) = &self.place {
+            let close = request::snapshot::<MapMachine>(&SnapshotQuery::Close(self.hold));
+            drop(router.send(Ok(self.route.at_any_version()), false, close));
+        }
+    }
+}
