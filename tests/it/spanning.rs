@@ -162,6 +162,24 @@ fn blind_writes_of_the_same_keys_at_all_shards_of_a_node_do_not_abort_each_other
 }
 
 #[test]
+fn a_library_that_never_ends_is_refused_though_a_leader_changes_while_it_runs() {
+    let cluster = many_groups();
+    let (client, mut operator) = (&mut connect(cluster.address(1)), connect(cluster.address(3)));
+    lines(client, "FLUSHALL");
+    let answer = std::thread::scope(|scope| {
+        let load =
+            scope.spawn(|| client.call(&[b"FUNCTION", b"LOAD", b"#!lua name=l\nwhile true do end"]).unwrap());
+        for node in (1..=3).cycle().take_while(|_| !load.is_finished()) {
+            let _refused_or_not =
+                operator.call(&[b"RINGRAFT", b"TRANSFER", b"1", node.to_string().as_bytes()]);
+            std::thread::park_timeout(Duration::from_millis(200));
+        }
+        load.join().expect("it is answered")
+    });
+    assert!(matches!(&answer, Value::Error(words) if words.ends_with("FUNCTION LOAD timeout")), "{answer:?}");
+}
+
+#[test]
 fn a_cache_hears_once_of_a_flush_of_all_groups() {
     let cluster = one_node(16);
     let cache = &mut connect(cluster.address(1));

@@ -169,7 +169,11 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
         None => borrow_and_run(link, &mut run, items, waiting).await?,
     };
     let predecessors = Predecessors::of(link, &replies).await?;
-    let prepared = if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
+    let prepared = if (0..items.len()).all(|place| run.refused.contains_key(&place)) {
+        // A refusal needs no proof that the locks have held. Another attempt would run a stopped script for its whole time again.
+        link.begin_anew();
+        Vec::new()
+    } else if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
         link.release().await?;
         Vec::new()
     } else {
