@@ -111,7 +111,9 @@ impl Link for NodeLink {
 
     fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
         let directory = &self.directory;
-        let demand = directory.machine.snapshots(group).filter(|_| applies(directory, group))?.demand();
+        // The table is asked last, so a range that retires meanwhile still ends the wait.
+        let is_here = |_: &_| applies(directory, group) && directory.table().has(group);
+        let demand = directory.machine.snapshots(group).filter(is_here)?.demand();
         let directory = Arc::clone(directory);
         Some(Box::new(move |revision| {
             let wake = || directory.shard(directory.placement.shard_of(group)).calls.wake();

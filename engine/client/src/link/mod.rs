@@ -105,7 +105,7 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
         Some(false)
     }
 
-    /// The doubt in its answer to a command whose range has changed. `None`: that has not been applied.
+    /// The doubt in its answer to a command whose range has changed. `None`: this sending has not been applied.
     fn doubt_in(&self, _answer: &[u8]) -> Option<Doubt> {
         None
     }

@@ -33,7 +33,8 @@ use wire::Greeting;
 /// When its node fails it turns to another one, and sends its calls again: each command of a machine is still applied once, and
 /// watches miss nothing. Commands that are under way together may change their order then.
 ///
-/// Once a growing map has split, it also connects to the leader of each range that it uses, with one more thread for each such node.
+/// For a growing map it also connects to the leader of each range that it uses, with one more thread for each such node. The same holds
+/// when one of those fails.
 #[derive(Clone)]
 pub struct Client {
     link: Arc<dyn Link>,

@@ -263,7 +263,11 @@ impl Asking {
             Way::Across | Way::Group => return Err(Outcome::NotKnown),
         }
         client.calls = (client.calls.0 + 1, client.calls.1 + bytes);
-        if way != Way::Group && self.may_have(group) && client.advised.insert(group) {
+        if way != Way::Group
+            && self.directory.has_growing_map.load(Ordering::Relaxed)
+            && self.may_have(group)
+            && client.advised.insert(group)
+        {
             self.name_leader(client, group);
         }
         Ok(())

@@ -120,6 +120,7 @@ impl News {
     pub fn encode_entry((revision, changes): &(u64, Vec<u8>)) -> Vec<u8> {
         match changes.len() {
             ..=RELAYED_BYTES_MAX => [&revision.to_le_bytes(), &changes[..]].concat(),
+            // The watchers have all changes before this entry.
             _ => [&(revision - 1).to_le_bytes(), RANGE_CHANGED].concat(),
         }
     }
@@ -130,7 +131,7 @@ impl News {
     }
 }
 
-/// Stands for the changes of an entry that has changed the range of its group. Its watchers must ask the group anew.
+/// Stands for the changes of an entry that has changed the range of its group, and for those that are too long to relay. Its watchers must ask the group anew.
 #[doc(hidden)]
 pub const RANGE_CHANGED: &[u8] = &[u8::MAX];
 

@@ -287,10 +287,15 @@ impl ReadSnapshots {
         found
     }
 
-    /// Revokes all snapshots, and gives no further ones.
-    pub fn close(&self) {
+    /// Gives no further snapshots, also to the callers that wait.
+    pub(crate) fn end_offers(&self) {
         let _callers =
             std::mem::replace(&mut *lock(&self.callers), Callers { is_closed: true, ..Callers::default() });
+    }
+
+    /// Revokes all snapshots, and gives no further ones.
+    pub fn close(&self) {
+        self.end_offers();
         let open = std::mem::take(&mut *lock(&self.open));
         open.all
             .iter()
@@ -332,6 +337,16 @@ mod tests {
         );
         all.extend((5..5000).map(|revision| snapshots.take(&mut present, at(revision))));
         assert_eq!(snapshots.review(Time(9), None, AMPLE).open, OPEN_SNAPSHOTS_MAX as u64);
+    }
+
+    #[test]
+    fn a_retired_range_ends_the_waits_and_leaves_its_snapshots_readable() {
+        let snapshots = Arc::<ReadSnapshots>::default();
+        let [served, late] = [5, 6].map(|revision| snapshots.demand().at_least(revision, || {}));
+        snapshots.offer(&mut store(1), at(5));
+        snapshots.end_offers();
+        assert!(late.wait().is_none() && snapshots.demand().at_least(0, || {}).wait().is_none());
+        assert_eq!(served.wait().unwrap().1.get(b"key", Disk::Avoid, &mut |_| {}), Ok(()));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! A busy map splits in *waves*: all of its splits that are due follow each other under one trial, and a trial that shows a clear gain
 //! begins the next wave at once. One split of several busy ranges gains nothing, as the others still hold the programs back.
+//! A trial that fails undoes the first split of its wave.
 //!
 //! A new leader of group 0 begins with no reports, which only delays its commands. What must outlive a leader is a
 //! [setting of the members](crate::members::Trial).

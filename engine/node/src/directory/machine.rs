@@ -68,7 +68,7 @@ impl MachineFacts {
 
     /// Lets go of what it has for a retired group. Programs can still read the snapshots that they have.
     pub fn forget(&self, group: GroupId) {
-        self.snapshots.remove(group);
+        self.snapshots.remove(group).iter().for_each(|snapshots| snapshots.end_offers());
         self.watched.remove(group);
     }
 

@@ -21,7 +21,7 @@ use crate::transactions::{Link, MALFORMED, StepId, Trouble};
 
 /// A step takes the slots that have about this many times the bytes of a piece.
 const STEP_PIECES: u64 = 32;
-/// The records of a round. The clients of the target group wait for one round at most.
+/// The records of a round on quiet shards. The clients of the target group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
 /// The time of such a round at the least pace.
 const ROUND_TIME: Duration = Duration::from_millis(8);

@@ -64,7 +64,7 @@ pub struct Ordered<M> {
     /// `None`: a program calls it by hand, and takes no news.
     versions: Option<Arc<SharedVersions>>,
     news: News,
-    /// The number of its entries that guests have been given. `None`: none wants any.
+    /// The number of entries of `news` that guests have been given. `None`: none wants any.
     relayed: Option<usize>,
     /// `None`: it gives no read snapshots.
     offers: Option<Offers>,

@@ -73,8 +73,9 @@ pub(in crate::remote) struct Connections {
     pub(in crate::remote) unstarted: Vec<(Connection, String)>,
 }
 
+/// Whether a call must not pass the earlier writes to its range.
 fn keeps_order(request: &Sending) -> bool {
-    request.is_write && matches!(request.way, Way::Range(_))
+    request.is_write && !request.is_urgent && matches!(request.way, Way::Range(_))
 }
 
 impl Connections {

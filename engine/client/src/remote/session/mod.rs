@@ -188,7 +188,7 @@ impl Session {
             (PacketKind::Answer, _) => {
                 self.handle_answer(now, (connection, id), Outcome::from_wire(number.to_le_bytes()[0]), body)
             }
-            (PacketKind::Leader, _) => {
+            (PacketKind::Leader, _) if self.connections.outbox(connection).is_some() => {
                 if let (Ok(group), Ok(address)) = (id.try_into(), str::from_utf8(body)) {
                     self.connections.handle_leader(now, GroupId(group), address);
                 }

@@ -124,6 +124,9 @@ fn writes_turn_to_their_leader_in_their_order_and_come_back_if_it_fails() {
     sent(session, MAIN);
     session.connections.handle_greeting(leader, Waker::noop().clone());
     let (third, answer) = call(session, for_range());
+    let (renewal, _answer) = call(session, Sending { is_urgent: true, ..for_range() });
+    assert!(!sent(session, leader).is_empty(), "a renewal waits for no other write");
+    session.handle_answer(NOW, (leader, renewal), Outcome::Done, &[]);
     for earlier in [first, second] {
         assert_eq!([MAIN, leader].map(|connection| sent(session, connection)), [[]; 2]);
         session.handle_answer(NOW, (MAIN, earlier), Outcome::Done, &[]);
