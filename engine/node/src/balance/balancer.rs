@@ -1,8 +1,8 @@
 //! From findings to commands of group 0: how long a finding must hold, and the trial that follows a split.
 //!
-//! A busy map splits in *waves*: all of its splits that are due follow each other under one trial, and a trial that shows a clear gain
-//! begins the next wave at once. One split of several busy ranges gains nothing, as the others still hold the programs back.
-//! A trial that fails undoes the first split of its wave.
+//! A busy map splits in *waves*: all of its splits that are due follow each other under one trial. One split of several busy ranges
+//! gains nothing, as the others still hold the programs back. Unless the first reports after a wave show a loss, the next one begins
+//! at once. A trial that fails undoes the first split of its wave.
 //!
 //! A new leader of group 0 begins with no reports, which only delays its commands. What must outlive a leader is a
 //! [setting of the members](crate::members::Trial).
@@ -33,8 +33,6 @@ const HELD_FOR: Duration = Duration::from_secs(10);
 /// With less CPU the load has gone.
 const RATE_PERCENT_MIN: u64 = 95;
 const USED_PERCENT_MIN: u64 = 90;
-/// A wave has a clear gain from this percentage of the requests on.
-const GAIN_PERCENT_MIN: u64 = 120;
 
 /// Gives the bytes of a group's keys.
 pub(crate) type Sizes<'s> = &'s dyn Fn(GroupId) -> u64;
@@ -205,7 +203,7 @@ impl Balancer {
             self.follow(now, basis, &loads);
             return self.act(now, &loads, basis);
         };
-        if table.bounds.is_some() && 100 * sums(&loads).0 >= GAIN_PERCENT_MIN * trial.rate {
+        if table.bounds.is_some() && 100 * sums(&loads).0 >= RATE_PERCENT_MIN * trial.rate {
             self.follow(now, basis, &loads);
             let busy = self.findings.iter_mut().filter(|lasting| lasting.finding.busy_range().is_some());
             busy.for_each(|lasting| lasting.due = now);

@@ -15,8 +15,14 @@ use crate::transactions::{MALFORMED, Trouble};
 /// The first byte of the changes of a cutover. Those of any other transaction begin with another.
 pub(crate) const CUTOVER: u8 = 0;
 
+/// The most records of a round. It must hold all that a saturated shard changes meanwhile, once as keys and once as their history.
+const ROUND_BYTES_MAX: usize = 8 << 20;
+
 /// The keys of a map, as cargo. Its groups keep no time of their own, so nothing shifts.
-pub struct MapKeys;
+pub struct MapKeys {
+    /// The size of the longest entry.
+    pub entry_bytes_max: usize,
+}
 
 fn standing_of(holdings: &Holdings) -> Result<Standing, Trouble> {
     Format::Named.decode(&holdings.own).map_err(|_| MALFORMED)
@@ -24,6 +30,10 @@ fn standing_of(holdings: &Holdings) -> Result<Standing, Trouble> {
 
 impl Cargo for MapKeys {
     const UNSHIFTABLE: &str = "";
+
+    fn round_bytes_max(&self, _piece_bytes: usize) -> usize {
+        ROUND_BYTES_MAX.min(self.entry_bytes_max / 2)
+    }
 
     fn shift_command(&self, _source: &Holdings) -> Vec<u8> {
         Vec::new()

@@ -25,8 +25,8 @@ const STEP_PIECES: u64 = 32;
 const ROUND_BYTES: usize = 64 << 10;
 /// The time of such a round at the least pace.
 const ROUND_TIME: Duration = Duration::from_millis(8);
-/// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to half a
-/// piece.
+/// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to
+/// [a bound](Cargo::round_bytes_max).
 const CATCHING_ROUNDS: u32 = 24;
 /// How long the step waits for its locks, and how often it asks for them.
 const PATIENCE: Duration = Duration::from_millis(200);
@@ -44,6 +44,11 @@ const PACED_WAIT_MAX: Duration = Duration::from_secs(1);
 pub trait Cargo: 'static {
     /// Why some records [cannot shift](Cargo::can_shift), for a warning.
     const UNSHIFTABLE: &str;
+
+    /// The most records of a round, if a longer body of a Prepare than `piece_bytes` travels in pieces.
+    fn round_bytes_max(&self, piece_bytes: usize) -> usize {
+        piece_bytes / 2
+    }
 
     /// The command that gives a new group the time of the source group.
     fn shift_command(&self, source: &Holdings) -> Vec<u8>;
@@ -299,7 +304,8 @@ impl Mover<'_> {
 
     /// Copies rounds of records. False: some keys cannot move.
     async fn copy(&mut self, cargo: &impl Cargo, copying: Copying) -> Result<bool, Trouble> {
-        let (bytes_max, is_locked) = (self.link.coordinator.piece_bytes / 2, copying == Copying::Locked);
+        let (bytes_max, is_locked) =
+            (cargo.round_bytes_max(self.link.coordinator.piece_bytes), copying == Copying::Locked);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
         while copying != Copying::Step || catching < CATCHING_ROUNDS {
             self.rounds[0] += 1;

@@ -18,8 +18,8 @@ use crate::moves::steps::Left;
 /// With more changed keys than this, those go before the unsent ones, and the move no longer keeps its pace.
 const CHANGED_MAX: usize = 65_536;
 /// The most pages of the history, and the most keys, that one round looks at.
-const PAGES_MAX: usize = 16;
-const KEYS_MAX: usize = 16_384;
+const PAGES_MAX: usize = 128;
+const KEYS_MAX: usize = 131_072;
 /// The history travels in pieces of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -141,6 +141,7 @@ impl<M: Machine> Ordered<M> {
                 let (key, stored) = item?;
                 Written::Key(key, Some(stored)).encode(answer);
                 (span.start, count) = ([key, &[0]].concat(), count + 1);
+                machine::Keys::count_step(&self.store);
             }
             unsent.pop();
         }
@@ -180,6 +181,7 @@ impl<M: Machine> Ordered<M> {
                 }
             }
             export.seen.raise(&keys, page.reaches);
+            page.entries.iter().for_each(|_| machine::Keys::count_step(&self.store));
         }
         Ok(false)
     }

@@ -32,6 +32,7 @@ pub struct Coordination {
     transactions: Transactions,
     context: Rc<Context>,
     mover: Driver,
+    entry_bytes_max: usize,
     /// The time that a request may take.
     deadline: Duration,
     /// The home may have leases that have ended, and the number of the last transaction for them.
@@ -62,6 +63,7 @@ impl Coordination {
             transactions: Transactions::new(coordinator),
             context: Rc::new(Context { routes: routes_of(&table).map(Rc::new).into(), ..Context::default() }),
             mover: Driver::default(),
+            entry_bytes_max: settings.entry_bytes_max,
             deadline: settings.options.deadline,
             has_ended_leases: Rc::new(Cell::new(true)),
             sweeper: 0,
@@ -151,7 +153,8 @@ impl Coordination {
         let (leads, directory) =
             (table.order.as_ref().is_some_and(|order| host.leads(order.from)), host.directory());
         let now = (directory.level(), self.context.wall_ms.get());
-        self.mover.follow(&mut self.transactions, directory, (table, leads), now, MapKeys);
+        let cargo = MapKeys { entry_bytes_max: self.entry_bytes_max };
+        self.mover.follow(&mut self.transactions, directory, (table, leads), now, cargo);
         self.has_more |= self.transactions.count() > 0;
     }
 
