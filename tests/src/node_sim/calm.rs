@@ -87,10 +87,19 @@ impl World {
 
     /// Whether a queue of a running node, of those whose names `counts` accepts, is not empty.
     fn has_leftovers(&mut self, counts: impl Fn(&str) -> bool) -> bool {
-        self.machines.iter_mut().filter_map(|machine| machine.running()).any(|node| {
-            let mut left = (0..node.shards()).flat_map(|shard| node.leftovers(shard));
-            left.any(|(what, count)| count > 0 && counts(what))
-        })
+        self.leftovers().iter().any(|(_, what, _)| counts(what))
+    }
+
+    /// The queues of the running nodes that are not empty, each with its machine and its length.
+    fn leftovers(&mut self) -> Vec<(usize, &'static str, usize)> {
+        let mut all = Vec::new();
+        for (machine, node) in
+            self.machines.iter_mut().enumerate().filter_map(|(at, own)| Some((at, own.running()?)))
+        {
+            let left = (0..node.shards()).flat_map(|shard| node.leftovers(shard));
+            all.extend(left.filter(|(_, count)| *count > 0).map(|(what, count)| (machine, what, count)));
+        }
+        all
     }
 
     /// The time that nodes without a block cache need for the entries that they have not applied yet.
@@ -115,7 +124,13 @@ impl World {
             (self.now_us, CALM_US + pieces as u64 * PIECE_US + self.uncached_replay_us());
         let until_us = began_us + calm_us;
         while let Some(why) = self.unrest() {
-            require!(self.now_us < until_us, "liveness", "{} s after {after}: {why}", calm_us / 1_000_000);
+            let left = if self.now_us < until_us { Vec::new() } else { self.leftovers() };
+            let seconds = calm_us / 1_000_000;
+            require!(
+                self.now_us < until_us,
+                "liveness",
+                "{seconds} s after {after}: {why}; the nodes keep {left:?}"
+            );
             self.update_all();
             self.run_until(self.now_us + LOOK_US);
             self.replace_ended();
