@@ -119,8 +119,12 @@ fn a_script_beyond_its_time_changes_nothing() {
 
 #[test]
 fn a_library_that_never_ends_is_not_loaded() {
-    let done = Group::default().run(0, &[call(&[b"function", b"load", b"#!lua name=l\nwhile true do end"])]);
-    assert!(done[0].reply.ends_with(b"FUNCTION LOAD timeout\r\n") && done[0].entry.is_none(), "{done:?}");
+    for script_ms in [5000, 20] {
+        let mut group = Group::default();
+        group.decider.tuning.settings.script_ms = script_ms;
+        let done = group.run(0, &[call(&[b"function", b"load", b"#!lua name=l\nwhile true do end"])]);
+        assert!(done[0].reply.ends_with(b"FUNCTION LOAD timeout\r\n") && done[0].entry.is_none(), "{done:?}");
+    }
 }
 
 #[test]

@@ -196,10 +196,13 @@ impl Budget {
     fn judge(&self) -> Result<(), Stopped> {
         let now = self.looked_at.get();
         let ran = now.saturating_sub(self.began.get().unwrap_or(now));
-        let stopped = (self.stopped.get())
-            .or_else(|| pulse::take_kill().then_some(Stopped::Killed))
-            .or_else(|| self.load_ends.get().filter(|ends| now >= *ends).map(|_| Stopped::LoadTimeout))
-            .or_else(|| self.limit.get().filter(|limit| ran >= *limit).map(Stopped::Timeout));
+        let timeout = self.limit.get().filter(|limit| ran >= *limit).map(Stopped::Timeout);
+        let timeout = match self.load_ends.get() {
+            Some(ends) => (now >= ends || timeout.is_some()).then_some(Stopped::LoadTimeout),
+            None => timeout,
+        };
+        let stopped =
+            self.stopped.get().or_else(|| pulse::take_kill().then_some(Stopped::Killed)).or(timeout);
         self.stopped.set(stopped);
         stopped.map_or(Ok(()), Err)
     }
