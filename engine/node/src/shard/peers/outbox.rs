@@ -71,6 +71,8 @@ pub(crate) struct Outbox {
     reply_bytes_max: usize,
     /// No answer is overdue before this time, because it may be queued behind others.
     congested_until: Time,
+    /// The peer has served a request that was given up, since the last look for overdue ones.
+    has_late_answer: bool,
     /// Many bytes of answers may be on their way to the peer until then.
     delivered_at: Time,
     /// The owner and the deadline of each unanswered request, by number from `sent_first` on. Those in `calls` are the last ones.
@@ -96,6 +98,7 @@ impl Outbox {
             arriving: Arriving::default(),
             reply_bytes_max,
             congested_until: Time(0),
+            has_late_answer: false,
             delivered_at: Time(0),
             sent: VecDeque::new(),
             sent_first,
@@ -322,7 +325,7 @@ impl Outbox {
     /// Notes that a frame with `bytes` of answers has come. A full one keeps the other answers from being overdue.
     pub(crate) fn note_answers(&mut self, now: Time, bytes: usize) {
         if bytes >= FULL_FRAME_BYTES {
-            self.congested_until = now + ANSWER_GRACE;
+            self.congested_until = self.congested_until.max(now + ANSWER_GRACE);
         }
     }
 
@@ -343,7 +346,9 @@ impl Outbox {
         };
         let whole = self.arriving.finish(sequence, bytes);
         let (outcome, bytes) = whole.map_or((Outcome::Unknown, Cow::default()), |bytes| (outcome, bytes));
-        Some(Answered { sequence, owner: self.answered(sequence)?, outcome, bytes })
+        let owner = self.answered(sequence);
+        self.has_late_answer |= owner.is_none() && outcome == Outcome::Done;
+        Some(Answered { sequence, owner: owner?, outcome, bytes })
     }
 
     /// Takes out the request that an answer belongs to. `None`: it was not sent, or has ended already.
@@ -371,6 +376,10 @@ impl Outbox {
         now: Time,
         earliest_timeout: impl Fn(GroupId) -> Time,
     ) -> Vec<Unanswered> {
+        // The open requests wait behind such late ones. If they were given up too, the peer would never serve any in time.
+        if std::mem::take(&mut self.has_late_answer) {
+            self.congested_until = now + 2 * ANSWER_GRACE;
+        }
         let framed = self.sent.len() - self.calls.len();
         let mut overdue = Vec::new();
         for (sequence, place) in (self.sent_first..).zip(self.sent.range_mut(..framed)) {
@@ -463,6 +472,20 @@ mod tests {
         assert!(outbox.overdue(Time(3_000_000), |_| Time(2_000_001)).is_empty(), "its group makes progress");
         assert_eq!(outbox.overdue(Time(3_000_000), |_| Time(0)).len(), 1);
         assert!(outbox.answered(5).is_none(), "too late");
+    }
+
+    #[test]
+    fn requests_wait_while_the_peer_serves_those_that_were_given_up() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        let overdue =
+            |outbox: &mut Outbox, seconds: u64| outbox.overdue(Time(seconds * 1_000_000), |_| Time(0)).len();
+        for call in 0..2 {
+            assert!(outbox.forward(head(call, Kind::Read), Routing::default(), &b"r".to_vec()).is_some());
+            outbox.fill(&mut Body::default(), &mut Vec::new(), 0, Time(0));
+            assert_eq!(overdue(&mut outbox, 3), usize::from(call == 0));
+            assert!(call > 0 || outbox.handle_answer(0, Some(Outcome::Done), b"late").is_none());
+        }
+        assert_eq!([4, 5].map(|seconds| overdue(&mut outbox, seconds)), [0, 1]);
     }
 
     #[test]
