@@ -39,6 +39,13 @@ pub struct Attempts {
     bytes: u64,
 }
 
+impl Attempts {
+    /// Counts the rounds that its request has had beside others.
+    pub fn count_earlier(&mut self, rounds: u32) {
+        self.rounds = self.rounds.max(rounds);
+    }
+}
+
 /// The state of a look whose task has paused.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PausedLook {

@@ -4,7 +4,7 @@ use raft::EntryId;
 use snapshot::{Lookups, NotYet};
 
 use super::Replica;
-use super::reads::Query;
+use super::reads::{MISSES_MAX, Query};
 use super::round::NextBundle;
 use super::task::{Ended, Proof, ReadLine};
 use crate::app::bundle::Bundle;
@@ -84,6 +84,8 @@ impl Replica {
         if is_aside {
             self.blocks_are_loaded();
             *self.attempts.of_read(ReadLine::Independent) = Default::default();
+        } else if self.needs_blocks() && self.reads.is_starved() {
+            self.attempts.of_read(ReadLine::Independent).count_earlier(MISSES_MAX.into());
         }
         is_aside
     }

@@ -7,7 +7,7 @@ use super::{ColdReads, Confirmation, PROBED_MAX, Query, ReadQueue, WaitingRead};
 use crate::request::{Class, ReplyTo};
 
 /// A read that misses more often holds up its group, so that no other request evicts its blocks.
-const MISSES_MAX: u8 = 12;
+pub(crate) const MISSES_MAX: u8 = 12;
 /// A read is probed no more often, so that a cache which cannot keep its blocks costs no quadratic work.
 const PROBES_MAX: u8 = 6;
 /// No read waits this long for its blocks.

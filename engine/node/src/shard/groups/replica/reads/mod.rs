@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 
 use raft::{EntryId, Index, ReadId, Time};
 
+pub(super) use self::cold::MISSES_MAX;
 use crate::app::PREFETCHED_MAX;
 use crate::request::lane::ConnectionName;
 use crate::request::{Kind, ReplyTo, Request, RequestHead};
