@@ -48,6 +48,7 @@ fn named(what: &str) -> BTreeSet<String> {
         "engine/redis",
         "engine/cli",
         "engine/client",
+        "engine/embed",
     ] {
         sources(&root.join(folder).join("src"), &mut files);
     }
