@@ -71,14 +71,17 @@ impl World {
         self.run_until(self.now_us + SAVES_US);
         self.wait_for_rest("the saves"); // a leadership may be on its way to the preferred node
         // A merge or a compaction may have ended this instant, and left a question on a link or a file. What leaks is there later, too.
-        // The balancer may end a further group during that wait, whose files then get the same time.
+        // A further group or compaction may end during that wait, and what it leaves then gets the same time.
         let mut waited_at = None;
         for _ in 0..COLLECTIONS_MAX {
             let version =
                 self.machines.iter_mut().filter_map(|machine| Some(machine.running()?.table().version)).max();
-            if !self.has_leftovers(|_| true) || waited_at.replace(version) == Some(version) {
+            let look = (version, self.leftovers());
+            if look.1.is_empty() || waited_at.as_ref() == Some(&look) {
                 break;
             }
+            self.say(|| format!("waits for {:?} to go", look.1));
+            waited_at = Some(look);
             self.run_until(self.now_us + COLLECTED_US);
             self.wait_for_rest("the last requests");
         }
