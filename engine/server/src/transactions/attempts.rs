@@ -163,14 +163,14 @@ async fn query(link: &Carrier, items: &mut Vec<Item>, patience: Duration) -> Res
 
 /// Runs the requests in their groups or on borrowed keys, and commits their changes.
 async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> Result<(), Trouble> {
-    let (shard, mut run) = (&link.shard, Run::new(link, items));
+    let (shard, mut run) = (&link.shard, Run::new(link));
     let (Settled { mut replies, published, changes, tells_time }, clocks) = match plan_sending(link, items) {
         Some(sending) => send_and_run(link, sending, waiting.patience).await?,
         None => borrow_and_run(link, &mut run, items, waiting).await?,
     };
     let predecessors = Predecessors::of(link, &replies).await?;
-    let prepared = if (0..items.len()).all(|place| run.refused.contains_key(&place)) {
-        // A refusal needs no proof that the locks have held. Another attempt would run a stopped script for its whole time again.
+    let prepared = if items.iter().all(|item| item.refusal.is_some()) {
+        // A refusal needs no proof that the locks have held.
         link.begin_anew();
         Vec::new()
     } else if changes.by_group.is_empty() && !tells_time && predecessors.is_none() {
@@ -194,9 +194,10 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
     if let Some(predecessors) = predecessors {
         predecessors.rank(link, &mut replies);
     }
-    for (place, words) in run.refused.range(..items.len()) {
-        replies.insert(*place, Vec::new());
-        reply::error(&mut replies[*place], format_args!("{words}"));
+    for (place, words) in items.iter().enumerate().filter_map(|(at, item)| Some((at, item.refusal.as_ref()?)))
+    {
+        replies.insert(place, Vec::new());
+        reply::error(&mut replies[place], format_args!("{words}"));
     }
     if shard.has_caches.get()
         && items[0].to.origin.is_none()
@@ -219,7 +220,8 @@ async fn write(link: &Carrier, items: &mut Vec<Item>, waiting: Waiting<'_>) -> R
 
 /// The commands that the groups can run by themselves, if all can.
 fn plan_sending(link: &Carrier, items: &[Item]) -> Option<Sending> {
-    (link.now() >= link.shard.borrows_until.get()).then_some(())?;
+    (link.now() >= link.shard.borrows_until.get() && items.iter().all(|item| item.refusal.is_none()))
+        .then_some(())?;
     Sending::plan(items.iter().map(|item| &item.bytes[..]), &link.ranges.borrow(), &link.shard.tuning.get())
 }
 

@@ -40,8 +40,8 @@ pub(crate) struct Item {
     pub(crate) company: Company,
     /// Its reply depends on the time, which only borrowed keys have in common.
     pub(crate) is_timed: bool,
-    /// SCRIPT KILL has ended its script, so no later attempt runs it.
-    pub(crate) is_killed: bool,
+    /// Its error, once a pass has refused it or ended its script. No later pass or attempt runs it.
+    pub(crate) refusal: Option<Box<str>>,
 }
 
 impl Item {
@@ -69,13 +69,13 @@ impl Item {
             watched: SmallVec::new(),
             company,
             is_timed,
-            is_killed: false,
+            refusal: None,
         }
     }
 
-    /// Notes a kill. The request stays with transactions, since a group's leader would not know of it.
-    pub(crate) fn note_kill(&mut self) {
-        (self.is_killed, self.group) = (true, ACROSS);
+    /// Notes a refusal. The request stays with transactions, since a group's leader would not know of it.
+    pub(crate) fn refuse(&mut self, words: &str) {
+        (self.refusal, self.group) = (Some(words.into()), ACROSS);
     }
 
     /// Whether it was planned by other ranges than these.

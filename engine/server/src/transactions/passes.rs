@@ -1,7 +1,6 @@
 //! The passes of one attempt, and the fetches between and within them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -147,8 +146,6 @@ impl Drop for HeldDecider<'_> {
 /// The passes of one attempt.
 pub(super) struct Run<'l> {
     link: &'l Carrier,
-    /// The errors of the requests that later passes leave out, by their places.
-    pub(super) refused: BTreeMap<usize, String>,
     /// The counts of the last pass's calls.
     pub(super) calls: Option<Output>,
     /// That of the last pass, if functions have run in it. No other transaction may see their state before this one's outcome.
@@ -156,10 +153,8 @@ pub(super) struct Run<'l> {
 }
 
 impl<'l> Run<'l> {
-    pub(super) fn new(link: &'l Carrier, items: &[Item]) -> Run<'l> {
-        let killed = (0..items.len()).filter(|place| items[*place].is_killed);
-        let refused = killed.map(|place| (place, redis::KILLED.to_owned())).collect();
-        Run { link, refused, calls: None, decider: None }
+    pub(super) fn new(link: &'l Carrier) -> Run<'l> {
+        Run { link, calls: None, decider: None }
     }
 
     /// Makes passes until one has no guess. The requests that are left out for that are given back.
@@ -173,7 +168,7 @@ impl<'l> Run<'l> {
             Ok(settled) => Ok(settled),
             Err(Failure::Trouble(trouble)) => Err(trouble),
             Err(Failure::Refusal(words)) => {
-                self.refused.extend((0..items.len()).map(|place| (place, words.clone())));
+                items.iter_mut().for_each(|item| item.refuse(&words));
                 self.decider = None;
                 Ok(Settled::default())
             }
@@ -194,13 +189,13 @@ impl<'l> Run<'l> {
                 pulse::begin_script();
                 fetcher.fetch(borrowed);
                 if pulse::end_script() {
-                    self.kill(items, 0);
+                    items[0].refuse(redis::KILLED);
                 }
                 fetcher.failure.take().map_or(Ok(()), Err)?;
             }
             fetcher.fetch_all(borrowed).await?;
             let places: Vec<usize> =
-                (0..items.len()).filter(|place| !self.refused.contains_key(place)).collect();
+                (0..items.len()).filter(|place| items[*place].refusal.is_none()).collect();
             let is_joined = |place: usize| place > 0 && items[place].to.is_with(items[place - 1].to);
             let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
             let requests = places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place)));
@@ -211,7 +206,7 @@ impl<'l> Run<'l> {
             spent += pulse::duration_of(pulse::counted_by_task().wrapping_sub(before), pulse::UNIT);
             saved += FETCH_TIME * u32::try_from(borrowed.misses()).unwrap_or(u32::MAX);
             if let Pass::Killed(at) = pass {
-                self.kill(items, places[at]);
+                items[places[at]].refuse(redis::KILLED);
                 fetcher.failure.take().map_or(Ok(()), Err)?;
                 continue;
             }
@@ -230,7 +225,7 @@ impl<'l> Run<'l> {
                     return Ok(settled);
                 }
                 (Pass::Refused(at, words), _) => {
-                    self.refused.insert(places[at], words);
+                    items[places[at]].refuse(&words);
                     continue;
                 }
                 (Pass::Full(at), _) | (Pass::Missed(at), SHARED_PASSES..) if start_of(at) > 0 => start_of(at),
@@ -243,11 +238,6 @@ impl<'l> Run<'l> {
             };
             give_back(self.link, items.split_off(end), Company::Any);
         }
-    }
-
-    fn kill(&mut self, items: &mut [Item], place: usize) {
-        items[place].note_kill();
-        self.refused.insert(place, redis::KILLED.to_owned());
     }
 
     fn pass<'r>(

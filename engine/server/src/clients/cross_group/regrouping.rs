@@ -26,14 +26,14 @@ const LOAD_REVIEWS: u32 = 20;
 
 /// The same request, planned for a group.
 fn planned(item: Item, group: GroupId, ranges: &Ranges) -> Item {
-    let Item { to, kind, deadline, bytes, watched, company, is_killed, .. } = item;
-    let group = if is_killed { ACROSS } else { group };
+    let Item { to, kind, deadline, bytes, watched, company, refusal, .. } = item;
+    let group = if refusal.is_some() { ACROSS } else { group };
     let new = Item::new(to, (group, kind), deadline, bytes);
     let is_apart = company == crate::transactions::Company::Connection;
     Item {
         version: ranges.version(group),
         watched,
-        is_killed,
+        refusal,
         company: if is_apart { new.company.min(company) } else { new.company },
         ..new
     }
@@ -213,8 +213,11 @@ mod tests {
             (Ranges::from(redis::SlotMap::new(1)), Ticket::new(SocketId::NONE, 0, Purpose::Part(0)));
         let new = || Item::new(to, (ACROSS, Kind::Decide), raft::Time(0), Vec::new());
         let mut killed = new();
-        killed.note_kill();
+        killed.refuse(redis::KILLED);
         let planned = [new(), killed].map(|item| planned(item, GroupId(1), &ranges));
-        assert_eq!(planned.map(|item| (item.group, item.is_killed)), [(GroupId(1), false), (ACROSS, true)]);
+        assert_eq!(
+            planned.map(|item| (item.group, item.refusal.is_some())),
+            [(GroupId(1), false), (ACROSS, true)]
+        );
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Mishap {
     /// Its script is killed, and its Release finds that the grant has ended.
     KillAndLostRelease,
     LostRelease,
+    /// The same, in a transaction that also has the next request, which is a read.
+    LostReleaseInCompany,
     /// The same befalls the Lock behind this many others.
     LostLock(u32),
     /// SCRIPT KILL comes while the step with this number is under way.
@@ -33,7 +35,10 @@ pub(crate) enum Mishap {
 impl Mishap {
     fn strikes(&mut self, step: &[u8]) -> bool {
         match (self, Step::decode(step).unwrap().action) {
-            (Mishap::KillAndLostRelease | Mishap::LostRelease, StepAction::Release { .. }) => true,
+            (
+                Mishap::KillAndLostRelease | Mishap::LostRelease | Mishap::LostReleaseInCompany,
+                StepAction::Release { .. },
+            ) => true,
             (Mishap::LostLock(left), StepAction::Lock { .. }) => {
                 std::mem::replace(left, left.saturating_sub(1)) == 0
             }
@@ -79,7 +84,11 @@ impl FakeCluster {
             let to = Ticket::new(SocketId::NONE, 0, Purpose::Part(part));
             Item { watched: watched.into(), ..Item::new(to, (asked.group, kind), Time(0), asked.bytes) }
         };
-        let items: Vec<Item> = (0..).zip(parts).map(item).collect();
+        let mut items: Vec<Item> = (0..).zip(parts).map(item).collect();
+        items.extend((self.mishap == Some(Mishap::LostReleaseInCompany)).then(|| {
+            let to = Ticket::new(SocketId::NONE, 1, Purpose::Part(0));
+            Item::new(to, (ACROSS, Kind::Decide), Time(0), Command::Get { key: b"b" }.to_vec())
+        }));
         if items[0].company == Company::NoTransaction {
             assert_ne!(items[0].group, ACROSS);
             return plan;
@@ -125,6 +134,9 @@ impl FakeCluster {
             }
             for output in shard.outputs.take() {
                 match output {
+                    Output::Answer(Ticket { reply: 1, .. }, Outcome::Done, bytes) => {
+                        assert_eq!(bytes, b"$-1\r\n")
+                    }
                     Output::Answer(Ticket { purpose: Purpose::Part(part), .. }, Outcome::Done, bytes) => {
                         _ = gather.add_owned(part as usize, bytes)
                     }
@@ -232,6 +244,18 @@ fn a_killed_script_does_not_run_in_the_next_attempt() {
     assert_eq!(String::from_utf8(reply).unwrap(), format!("-{}\r\n", redis::KILLED));
     assert!(cluster.mishap.is_none());
     assert_eq!(cluster.line("DBSIZE"), ":0\r\n");
+}
+
+#[test]
+fn a_stopped_script_does_not_run_in_the_next_attempt_of_its_company() {
+    let [once, retried] = [None, Some(Mishap::LostReleaseInCompany)].map(|mishap| {
+        let (mut cluster, before) = (FakeCluster::spanning(2), pulse::counted());
+        (cluster.groups[0].tuning.settings.script_ms, cluster.mishap) = (50, mishap);
+        let reply = cluster.run(&[b"EVAL", b"while true do end", b"2", b"a", b"b"]);
+        assert!(reply.starts_with(b"-") && cluster.mishap.is_none());
+        (reply, pulse::counted() - before)
+    });
+    assert!(once.0 == retried.0 && retried.1 < once.1 * 3 / 2, "{once:?} {retried:?}");
 }
 
 #[test]
