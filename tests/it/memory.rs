@@ -1,8 +1,10 @@
 //! `maxmemory` on a cluster, and the room of deleted values.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use ringraft_tests::steps::{assert_error, connect, lines, start};
+use ringraft_tests::steps::{PATIENCE, assert_error, connect, group, lines, start};
 use testkit::client::{Client, Value};
 use testkit::poll;
 use testkit::process::Options;
@@ -78,6 +80,30 @@ fn deep_pipelines_outrun_neither_evictions_nor_expiry() {
         assert!(peak < 10_000_000, "{peak} bytes are more than the limit and twice the writes in flight");
         await_removals(shards, "maxmemory 0", &["PX", "1"]);
     }
+}
+
+#[test]
+fn a_split_ends_beside_deep_pipelines_that_evict() {
+    let cluster = start(Options { nodes: 1, shards: 2, groups: Some(1), ..Options::default() });
+    let (address, is_over) = (cluster.address(1), AtomicBool::new(false));
+    let client = &mut connect(address);
+    lines(client, "CONFIG SET maxmemory 20mb maxmemory-policy allkeys-lru");
+    let write = |writer: u32| {
+        let (client, until) = (&mut connect(address), Instant::now() + 2 * PATIENCE);
+        for round in (0..).take_while(|_| !is_over.load(Relaxed) && Instant::now() < until) {
+            let keys = Vec::from_iter((0..1600).map(|key| format!("{writer}.{round}.{key}")));
+            let sets = Vec::from_iter(keys.iter().map(|key| vec![b"SET", key.as_bytes(), &[7; 100]]));
+            let replies = client.pipeline(&sets).expect("the node lives");
+            assert_eq!(replies.iter().find(|reply| reply.error_code().is_some()), None);
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..8).for_each(|writer| drop(scope.spawn(move || write(writer))));
+        await_info(client, "evicted_keys", 1..);
+        let split = group(&cluster, "split 1 --wait 1m");
+        is_over.store(true, Relaxed);
+        assert!(split.status.success(), "{split:?}");
+    });
 }
 
 fn snapshot_bytes(path: &std::path::Path) -> u64 {

@@ -55,9 +55,12 @@ fn a_walk_loads_from_all_files_at_once_and_more_the_longer_it_is() {
 
 #[test]
 fn a_request_is_set_aside_for_each_miss_unless_it_outgrows_the_cache() {
-    for (cache_bytes, expected) in [(u64::MAX, 71), (100_000, 16)] {
-        let (group, _) = cold(&[8000], cache_bytes);
-        let (found, rounds) = group.serve(|store| {
+    for (cache_bytes, earlier, expected) in
+        [(u64::MAX, 0, 71), (u64::MAX, 12, 71), (100_000, 0, 16), (100_000, 12, 4)]
+    {
+        let ((group, _), mut attempts) = (cold(&[8000], cache_bytes), crate::Attempts::default());
+        attempts.count_earlier(earlier);
+        let (found, rounds) = group.serve_after(attempts, |store| {
             (1..=70).try_fold(0, |found, number| Ok(found + store.get(&key(number * 1000))?.iter().count()))
         });
         assert_eq!((found, rounds.len()), (70, expected));

@@ -129,8 +129,17 @@ impl Group {
     }
 
     /// Serves a request. Answers the rounds that it took, too.
-    pub fn serve<R>(&self, mut request: impl FnMut(&Store) -> Result<R, NotYet>) -> (R, Vec<Vec<Load>>) {
-        let (mut attempts, mut rounds) = (Attempts::default(), Vec::new());
+    pub fn serve<R>(&self, request: impl FnMut(&Store) -> Result<R, NotYet>) -> (R, Vec<Vec<Load>>) {
+        self.serve_after(Attempts::default(), request)
+    }
+
+    /// The same for a request that has had some attempts.
+    pub fn serve_after<R>(
+        &self,
+        mut attempts: Attempts,
+        mut request: impl FnMut(&Store) -> Result<R, NotYet>,
+    ) -> (R, Vec<Vec<Load>>) {
+        let mut rounds = Vec::new();
         loop {
             match self.loader.cache.lookups().attempt(&mut attempts, 1, || request(&self.store).ok()) {
                 Ok(answer) => return (answer.expect("nothing was missing"), rounds),
