@@ -1311,6 +1311,11 @@ fn watches_ids_and_leases_of_a_growing_map_follow_their_keys() {
 }
 
 #[test]
+fn a_spread_map_becomes_a_growing_map() {
+    on_many_seeds(growing::a_spread_map_begins_to_grow);
+}
+
+#[test]
 fn writes_to_a_growing_map_keep_their_order() {
     on_many_seeds(growing::writes_keep_their_order);
 }

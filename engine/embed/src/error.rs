@@ -169,8 +169,8 @@ impl MembersError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegroupError {
-    /// Group 0 has not answered within the deadline. The change may have begun, and asking again is harmless.
-    #[error("the node directory has no leader now; ask again")]
+    /// Group 0, or a group of a spread map, has not answered in time. The change may have begun, and asking again is harmless.
+    #[error("the node directory or another group does not serve now; ask again")]
     Unavailable,
     /// A cluster makes one move at a time, and no split while a node joins or leaves.
     #[error("another split or merge, or a change of the members, is under way: ask again when it has ended")]
@@ -188,9 +188,12 @@ pub enum RegroupError {
     NoRoom,
     /// The commands of a program's own machine name no keys, and a map splits only after [`grow_map`](crate::Engine::grow_map).
     #[error(
-        "only the groups of start_kv split and merge by slots; a map that was founded with one group splits by split_map, after grow_map"
+        "only the groups of start_kv split and merge by slots; a map splits by split_map, after grow_map, or after grow_spread_map if it was founded with several groups"
     )]
     OtherMachine,
+    /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges. Nothing has changed.
+    #[error("the spread map cannot grow: {0}")]
+    Misfit(String),
     /// The cluster's feature level is too low.
     #[error("{0}")]
     TooLow(String),

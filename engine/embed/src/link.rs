@@ -1,6 +1,7 @@
 //! The way from the handles in this process to its node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use client::link::feed::Subscription;
@@ -134,7 +135,12 @@ impl Link for NodeLink {
     }
 
     fn has_growing_map(&self) -> Option<bool> {
-        Some(self.directory.has_growing_map.load(std::sync::atomic::Ordering::Relaxed))
+        let grows = self.directory.has_growing_map.load(Relaxed);
+        (grows || !self.directory.has_stated_map.load(Relaxed)).then_some(grows)
+    }
+
+    fn has_grown_map(&self) -> bool {
+        self.directory.table().ranges.version(GroupId(1)) != RangeVersion::FIRST
     }
 
     fn tasks(&self) -> Tasks {

@@ -156,6 +156,7 @@ pub const MARKS: &[(&str, Reached)] = &[
     ("growing.cut_over", Elsewhere(GROWING)),
     ("growing.pushed", Elsewhere(GROWING)),
     ("growing.reported_late", Elsewhere(GROWING)),
+    ("growing.unfit", Elsewhere(GROWING)),
     ("moving.step", Reached::ByMovingSeeds),
     ("moving.committed", Reached::ByMovingSeeds),
     ("moving.wiped", Reached::ByMovingSeeds),

@@ -271,7 +271,7 @@ pub(super) fn open(target: &Target) -> Result<(Vec<SocketAddr>, Layout), Failure
     let layout = status::layout(&targets)?;
     match status::machine(&targets)?.filter(|_| layout.table.last_range.is_none()) {
         Some(machine) => Err(Failure::usage(format!(
-            "only groups of Redis's keys split and merge, and those of a map after `Engine::grow_map`: this cluster runs {}",
+            "only groups of Redis's keys split and merge, and those of a map after `Engine::grow_map` or `grow_spread_map`: this cluster runs {}",
             machine.id
         ))),
         None => Ok((targets, layout)),

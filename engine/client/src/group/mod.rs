@@ -58,6 +58,13 @@ impl Group {
         Group { uses_replica: false, ..self }
     }
 
+    /// The handle to another group over the same link.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sibling(&self, id: GroupId) -> Group {
+        Group { id, ..self.clone() }
+    }
+
     /// This group's number.
     pub fn id(&self) -> GroupId {
         self.id

@@ -105,6 +105,11 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
         Some(false)
     }
 
+    /// Whether a node of this process knows that the first group has had its first change of range.
+    fn has_grown_map(&self) -> bool {
+        false
+    }
+
     /// The doubt in its answer to a command whose range has changed. `None`: this sending has not been applied.
     fn doubt_in(&self, _answer: &[u8]) -> Option<Doubt> {
         None

@@ -8,7 +8,7 @@ use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, stream};
 use machine::VALUE_BYTES_MAX;
 
 use super::command::Commit;
-use super::{Answer, Batch, Item, Map, MapError, Router};
+use super::{Answer, Batch, Item, Map, MapError, Router, range_of};
 use crate::error::ProposeError;
 
 /// A batch ends with this many keys or bytes. That is about a millisecond of its group's time.
@@ -118,7 +118,7 @@ impl Load<'_> {
                     Some(Err(error)) => break Err(error),
                     None => break Ok(()),
                 };
-            let range = self.map.range_of(&key);
+            let range = range_of(self.map.ranges(), &key);
             if self.bytes >= BATCH_BYTES
                 || self.batch.commit.changes.len() >= BATCH_KEYS
                 || range != self.range

@@ -12,9 +12,10 @@ use super::command::{Clause, Commit};
 use super::keys::own;
 use super::leases::{Floor, Lease, grant};
 use super::machine::{Found, Question};
-use super::{Answer, Batch, Item, Map, MapError, MapMachine, bytes, wrong_answer};
-use crate::error::WatchError;
-use crate::group::Handle;
+use super::ranges::routes::HOME;
+use super::{Answer, Batch, Item, Map, MapError, MapMachine, Router, bytes, wrong_answer};
+use crate::error::{QueryError, WatchError};
+use crate::group::{Events, Handle};
 
 /// The keys of locks and elections stand in the map behind this prefix.
 pub const LOCKS: &[u8] = machine::call::token_floor::KEY;
@@ -181,13 +182,11 @@ impl Queue {
                 return;
             }
             match self.handle.read(&Question::Get(bytes(key))).await {
-                Ok((revision, Found::Value(Some(_)))) => {
-                    match self.handle.watch(own(key), revision).recv().await {
-                        Ok(_) => continue,
-                        Err(WatchError::OtherCluster) => return,
-                        Err(_) => {}
-                    }
-                }
+                Ok((revision, Found::Value(Some(_)))) => match self.watch(key, revision).recv().await {
+                    Ok(_) => continue,
+                    Err(WatchError::OtherCluster) => return,
+                    Err(_) => {}
+                },
                 Ok(_) => return,
                 Err(_) => {}
             }
@@ -195,9 +194,16 @@ impl Queue {
         }
     }
 
+    /// A spread map that has begun to grow has its locks at home.
+    fn watch(&self, prefix: &[u8], after: u64) -> Events {
+        let group = self.handle.group();
+        let group = group.sibling(if Router::has_grown(group) { HOME } else { group.id() });
+        Handle::<MapMachine>::new(group).watch(own(prefix), after)
+    }
+
     async fn await_change(&self, prefix: &[u8], after: u64) -> Result<(), MapError> {
-        match self.handle.watch(own(prefix), after).recv().await {
-            Ok(_) => Ok(()),
+        match self.watch(prefix, after).recv().await {
+            Ok(_) | Err(WatchError::Read(QueryError::SeveralRanges)) => Ok(()),
             // Without a history this may happen again and again.
             Err(WatchError::TooOld { .. }) => {
                 self.handle.group().tasks().back_off().await;

@@ -62,11 +62,19 @@ fn bytes(bytes: impl Into<Vec<u8>>) -> ByteBuf {
     ByteBuf::from(bytes)
 }
 
+/// A range of a handle: its first key, and its group.
+type OwnRange = (Vec<u8>, Handle<MapMachine>);
+
+/// The place of the range that has a key.
+fn range_of(ranges: &[OwnRange], key: &[u8]) -> usize {
+    ranges.partition_point(|(first, _)| first.as_slice() <= key) - 1
+}
+
 /// A handle to the map: cheap to clone, usable from any thread and any executor, on every node.
 #[derive(Clone, Debug)]
 pub struct Map {
-    /// Each with its first key, ascending; the first begins with the smallest of all.
-    ranges: Vec<(Vec<u8>, Handle<MapMachine>)>,
+    /// They ascend, and the first begins with the smallest key of all.
+    ranges: Vec<OwnRange>,
     queues: transaction::Queues,
     poller: transaction::Poller,
 }
@@ -84,7 +92,7 @@ impl Map {
     }
 
     /// A map over several groups: each has the keys from its own first one up to that of the next. Name the same ranges in each program and for
-    /// ever: keys do not move. The range in front begins with the smallest key, whatever is said.
+    /// ever: keys move only after `Engine::grow_spread_map`. The range in front begins with the smallest key, whatever is said.
     ///
     /// # Panics
     /// Without any range.
@@ -93,9 +101,14 @@ impl Map {
             ranges.into_iter().map(|(first, group)| (first, Handle::new(group))).collect();
         ranges.sort_by(|(one, _), (other, _)| one.cmp(other));
         ranges.first_mut().expect("a map has at least one range").0.clear();
-        // A spread map has no transactions.
-        let poller = if ranges.len() == 1 { Default::default() } else { transaction::Poller::off() };
-        Map { ranges, queues: Default::default(), poller }
+        Map { ranges, queues: Default::default(), poller: Default::default() }
+    }
+
+    /// The ranges that a call is planned by. Once a spread map grows, its first group stands for all.
+    #[inline]
+    fn ranges(&self) -> &[OwnRange] {
+        let is_whole = self.ranges.len() == 1 || Router::has_grown(self.ranges[0].1.group());
+        if is_whole { &self.ranges[..1] } else { &self.ranges }
     }
 
     fn place(&self, key: &[u8]) -> Result<&Handle<MapMachine>, MapError> {
@@ -106,16 +119,12 @@ impl Map {
     }
 
     fn group_of(&self, key: &[u8]) -> &Handle<MapMachine> {
-        &self.ranges[self.range_of(key)].1
+        &self.ranges[range_of(self.ranges(), key)].1
     }
 
     /// The group of a map that is not spread.
     fn whole(&self) -> Result<Handle<MapMachine>, MapError> {
-        if let [(_, group)] = &self.ranges[..] { Ok(group.clone()) } else { Err(MapError::SeveralRanges) }
-    }
-
-    fn range_of(&self, key: &[u8]) -> usize {
-        self.ranges.partition_point(|(first, _)| first.as_slice() <= key) - 1
+        if let [(_, group)] = self.ranges() { Ok(group.clone()) } else { Err(MapError::SeveralRanges) }
     }
 
     /// The value of a key.
@@ -184,7 +193,10 @@ impl Map {
             transaction::check_outside(group.group())?;
             let delay = transaction::delay_of(group.group(), &batch.commit);
             let done = group.write(batch.id.as_deref(), &batch.commit);
-            self.poller.note_write(group);
+            // A spread map has no transactions.
+            if self.ranges().len() == 1 {
+                self.poller.note_write(group);
+            }
             Ok((delay, done))
         });
         let error = if batch.commit.needs_dating() { MapError::of_dated } else { MapError::from };
@@ -208,7 +220,7 @@ impl Map {
     /// Bounds the history, from which watches catch up, to this many bytes of changes. With 0 there is none, and a watch ends with
     /// [`MapError::TooOld`] as soon as it would have to catch up. All replicas keep the bound, and so do backups.
     pub fn set_history(&self, bytes: u64) -> Answer<()> {
-        let all = self.ranges.iter().map(|(_, group)| group.propose(&Commit::of(Clause::History(bytes))));
+        let all = self.ranges().iter().map(|(_, group)| group.propose(&Commit::of(Clause::History(bytes))));
         let all = futures_util::future::try_join_all(all);
         Answer::new(async move { all.await.map(drop).map_err(MapError::of_dated) })
     }
@@ -219,7 +231,7 @@ impl Map {
             Clause::Revision(key, _) => Some((key, &None)),
             _ => None,
         });
-        let (mut found, key_bytes_max) = (None, commit.key_bytes_max());
+        let (ranges, mut found, key_bytes_max) = (self.ranges(), None, commit.key_bytes_max());
         for (key, value) in commit
             .required
             .iter()
@@ -228,7 +240,7 @@ impl Map {
             .map(|(key, value)| (key, value))
             .chain(dated)
         {
-            let range = self.range_of(key);
+            let range = range_of(ranges, key);
             match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => {
                     return Err(MapError::ValueTooLong(value.len()));
@@ -239,7 +251,7 @@ impl Map {
             }
         }
         let group = &self.ranges[found.unwrap_or(0)].1;
-        if groups.iter().all(|id| *id == group.group().id()) {
+        if groups.iter().all(|id| *id == group.group().id()) || Router::has_grown(group.group()) {
             Ok(group)
         } else {
             Err(MapError::SeveralRanges)
@@ -261,12 +273,12 @@ impl Map {
     }
 
     fn walk(&self, range: &impl KeyRange, descending: bool, limit: usize) -> Answer<Vec<Item>> {
-        let (from, to) = range.ends();
+        let ((from, to), all) = (range.ends(), self.ranges());
         let place = |end, open| match end {
-            Bound::Included(key) | Bound::Excluded(key) => self.range_of(key),
+            Bound::Included(key) | Bound::Excluded(key) => range_of(all, key),
             Bound::Unbounded => open,
         };
-        let ranges = self.ranges.get(place(from, 0)..=place(to, self.ranges.len() - 1)).unwrap_or_default();
+        let ranges = all.get(place(from, 0)..=place(to, all.len() - 1)).unwrap_or_default();
         // The group that is asked stands last.
         let mut groups: Vec<Handle<MapMachine>> = ranges.iter().map(|(_, group)| group.clone()).collect();
         if !descending {
@@ -295,9 +307,10 @@ impl Map {
                     other => return Err(other.map_or_else(MapError::from, |_| wrong_answer())),
                 };
                 page.extend(more.items());
-                match page.last().filter(|_| more.is_full()) {
-                    Some((last, _)) => ends[usize::from(descending)] = Bound::Excluded(bytes(last.clone())),
-                    None => drop(groups.pop()),
+                groups.pop_if(|_| !more.is_full());
+                // Once a spread map grows, each of its groups answers for all keys.
+                if let Some((last, _)) = page.last().filter(|_| !groups.is_empty()) {
+                    ends[usize::from(descending)] = Bound::Excluded(bytes(last.clone()));
                 }
                 if page.len() < limit {
                     asked =

@@ -65,7 +65,7 @@ impl Map {
         let prefix = prefix.into();
         // A range that begins within the prefix parts its keys.
         let is_parted =
-            self.ranges.iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
+            self.ranges().iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
         let group = if is_parted { Err(MapError::SeveralRanges) } else { self.place(&prefix).cloned() };
         let seen =
             Arc::new(Seen { revision: after.into(), marks: Mutex::default(), of_ranges: Mutex::default() });

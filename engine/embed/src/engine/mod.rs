@@ -166,10 +166,12 @@ impl Engine {
     /// [`Engine::group_of_slot`] gives the handles.
     pub fn group(&self, id: impl Into<GroupId>) -> Option<Group> {
         let id = id.into();
-        // The first group stands for all ranges of a growing map.
-        let is_range = id.0 > 1 && self.running.directory.table().bounds.is_some();
-        (id.0 > 0 && !is_range && self.running.directory.groups.get(id).is_some())
-            .then(|| Group::new(id, self.handles.clone()))
+        let exists = match self.running.directory.table().bounds {
+            // Each group that a growing map has begun with stands for all of its ranges.
+            Some(_) => id.0 <= self.groups(),
+            None => self.running.directory.groups.get(id).is_some(),
+        };
+        (id.0 > 0 && exists).then(|| Group::new(id, self.handles.clone()))
     }
 
     /// This node's number.

@@ -1,14 +1,16 @@
-//! Splits and merges of the groups of [`Builder::start_kv`](crate::Builder::start_kv), through the library.
+//! Splits and merges through the library: of the groups of [`Builder::start_kv`](crate::Builder::start_kv), and of a growing map.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::Group;
-use client::map::MapMachine;
+use client::link::Link;
+use client::map::{Map, MapMachine, Router};
 use machine::Machine;
 use net::slot::SLOT_COUNT;
 use node::base::level::{GROWING, SLOT_MOVES};
-use node::members::{BOUNDARY_BYTES_MAX, Command, TableChange, Verdict};
+use node::members::{BOUNDARY_BYTES_MAX, Bounds, Command, TableChange, Verdict};
 use node::request::Kind;
 use raft::GroupId;
 
@@ -16,6 +18,10 @@ use super::Engine;
 use super::operating::verdict;
 use crate::error::RegroupError;
 use crate::link::NodeLink;
+
+/// How long a call waits for the groups of a spread map to become ranges, and the time between two looks.
+const ADOPTED_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_GAP: Duration = Duration::from_millis(5);
 
 impl Engine {
     /// The groups with their hash slots, in the order of those, as far as this node knows.
@@ -66,19 +72,64 @@ impl Engine {
     /// Lets the map of this cluster grow from now on: it splits into ranges of keys by size and by load, each a group, and these
     /// spread over the shards and nodes. That cannot be undone, and calling it again changes nothing.
     ///
-    /// The cluster must have been founded with one group. Clients of earlier releases are refused after the first split.
+    /// A cluster that was founded with several groups needs [`Engine::grow_spread_map`]. Clients of earlier releases are refused after the first split.
     ///
     /// # Errors
     /// See [`RegroupError`].
     pub fn grow_map(&self) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
-        // A new cluster reaches its feature level a moment after its start.
-        let is_early = self.running.directory.allows(&GROWING).is_err();
-        let (link, ready) = (Arc::clone(&self.link), is_early.then(|| self.ready(self.link.deadline)));
+        let (link, level) = (Arc::clone(&self.link), self.await_level());
         async move {
-            if let Some(ready) = ready {
-                ready.await.map_err(|_| RegroupError::Unavailable)?;
-            }
+            level.await?;
             regroup(&link, TableChange::Grow).await
+        }
+    }
+
+    /// [`Engine::grow_map`] for a map of [`Map::spread`], whose groups become its first ranges. The handle states their boundaries.
+    /// It must have each group of the cluster once, and group 1 for the lowest keys.
+    ///
+    /// No key moves for that, and spread handles go on working. Clients of earlier releases are refused from now on.
+    ///
+    /// # Errors
+    /// [`RegroupError::Misfit`] if a group has a key outside of its range, or if another group than the first has a lease or a lock.
+    pub fn grow_spread_map(
+        &self,
+        map: &Map,
+    ) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
+        let (link, level, stated) =
+            (Arc::clone(&self.link), self.await_level(), map.stated_bounds(self.groups()));
+        async move {
+            let (directory, tasks) = (&link.directory, link.tasks());
+            level.await?;
+            check(&link, &TableChange::State(Bounds::new()))?;
+            if directory.table().bounds.is_some() {
+                return Ok(());
+            }
+            let stated = stated.map_err(RegroupError::Misfit)?;
+            if stated.len() == 1 {
+                return regroup(&link, TableChange::Grow).await;
+            }
+            let misfit = Router::new(link.clone()).misfit(&stated).await;
+            let misfit = misfit.map_err(|_| RegroupError::Unavailable)?;
+            misfit.map(RegroupError::Misfit).map_or(Ok(()), Err)?;
+            regroup(&link, TableChange::State(stated)).await?;
+            let until = tasks.now() + ADOPTED_WITHIN.max(link.deadline);
+            while directory.table().bounds.is_none() {
+                (tasks.now() < until).then_some(()).ok_or(RegroupError::Unavailable)?;
+                tasks.until(tasks.now() + LOOK_GAP).await;
+            }
+            Ok(())
+        }
+    }
+
+    /// Waits for the feature level of a new cluster, which reaches that a moment after its start.
+    fn await_level(&self) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
+        let is_early = self.running.directory.allows(&GROWING).is_err();
+        let ready = is_early.then(|| self.ready(self.link.deadline));
+        async move {
+            match ready {
+                Some(ready) => ready.await.map_err(|_| RegroupError::Unavailable),
+                None => Ok(()),
+            }
         }
     }
 
@@ -97,22 +148,20 @@ impl Engine {
     }
 }
 
-fn regroup(
-    link: &NodeLink,
-    change: TableChange,
-) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
-    let directory = &link.directory;
-    let is_of_map = matches!(change, TableChange::Grow | TableChange::SplitAtKey { .. })
-        || matches!(change, TableChange::Merge { .. }) && directory.machine.name() == MapMachine::NAME;
-    let fits_machine = match is_of_map {
-        true => directory.machine.name() == MapMachine::NAME && directory.placement.groups == 1,
-        false => directory.machine.of_data().of_program().is_none(),
-    };
-    let asked = match (&change, directory.allows(if is_of_map { &GROWING } else { &SLOT_MOVES })) {
-        _ if !fits_machine => Err(RegroupError::OtherMachine),
-        (TableChange::Merge { .. }, _) if is_of_map && directory.table().bounds.is_none() => {
-            Err(RegroupError::OtherMachine)
+/// Refuses a change that this cluster cannot make, and returns whether it is of a map.
+fn check(link: &NodeLink, change: &TableChange) -> Result<bool, RegroupError> {
+    let (directory, has_map) = (&link.directory, link.directory.machine.name() == MapMachine::NAME);
+    let grows = directory.table().bounds.is_some();
+    let fits_machine = match change {
+        TableChange::State(_) => has_map,
+        TableChange::Grow | TableChange::SplitAtKey { .. } => {
+            has_map && (grows || directory.placement.groups == 1)
         }
+        TableChange::Merge { .. } if has_map => grows,
+        _ => directory.machine.of_data().of_program().is_none(),
+    };
+    match (change, directory.allows(if has_map { &GROWING } else { &SLOT_MOVES })) {
+        _ if !fits_machine => Err(RegroupError::OtherMachine),
         (TableChange::SplitAtKey { key, .. }, _) if !(1..=BOUNDARY_BYTES_MAX).contains(&key.len()) => {
             Err(RegroupError::NoBoundary)
         }
@@ -121,10 +170,19 @@ fn regroup(
             Err(RegroupError::NoBoundary)
         }
         (_, Err(too_low)) => Err(RegroupError::TooLow(too_low.to_string())),
-        _ => Ok(link.ask(GroupId(0), Kind::Write, Command::Table(change).encode())),
-    };
+        _ => Ok(has_map),
+    }
+}
+
+fn regroup(
+    link: &NodeLink,
+    change: TableChange,
+) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
+    let asked = check(link, &change)
+        .map(|is_of_map| (is_of_map, link.ask(GroupId(0), Kind::Write, Command::Table(change).encode())));
     async move {
-        match verdict(&asked?.await.ok_or(RegroupError::Dead)?) {
+        let (is_of_map, answer) = asked?;
+        match verdict(&answer.await.ok_or(RegroupError::Dead)?) {
             Some(Verdict::Done) => Ok(()),
             Some(Verdict::Busy) => Err(RegroupError::Busy),
             Some(Verdict::NoNeighbours) => Err(RegroupError::NoBoundary),

@@ -130,6 +130,7 @@ impl<M: Machine> Runner<M> {
             (dating.since, dating.history_bytes) =
                 (dating.since.max(source.dated_since), source.history_bytes);
         }
+        cutover.adopted.iter().for_each(|keys| growth.keys = keys.clone());
         if let Some(surplus) = growth.arrivals.iter().rev().nth(ARRIVALS_MAX) {
             let at = surplus.at;
             growth.drop_arrivals(&mut writes, |arrival| arrival.at <= at);

@@ -308,7 +308,7 @@ impl<M: Machine> Runner<M> {
         let cursors = Cursors::new(keys);
         let mut tx = Tx::new(&cursors, head.version.unwrap_or(written_as), entry.unix_ms);
         (tx.has_revisions, tx.dated) = (head.version.is_some(), head.dating.map(DatedWrites::from));
-        tx.growth = self.head.growth.as_deref();
+        tx.growth = self.head.growth.as_deref().filter(|growth| !growth.is_blank());
         let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;

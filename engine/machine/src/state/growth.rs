@@ -24,6 +24,13 @@ pub struct Growth {
     pub drawn: u64,
 }
 
+impl Growth {
+    /// Whether it has never had a range, and awaits none. A group of a spread map is such until its adoption.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.version == 0 && self.keys.is_empty() && self.inflow.is_none()
+    }
+}
+
 /// The keys of a move under way, at its target.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inflow {
@@ -71,6 +78,8 @@ pub struct Cutover {
     pub revision: u64,
     /// The source group.
     pub source: Standing,
+    /// The range of a group of a spread map, which has those keys already.
+    pub adopted: Option<Span>,
 }
 
 /// What a request needs of its group's locks.

@@ -73,6 +73,8 @@ pub struct Directory {
     pub for_apps: AssertUnwindSafe<OnceLock<FrontFacts>>,
     /// Its table has [bounds](Table::bounds).
     pub has_growing_map: AtomicBool,
+    /// Its table has the stated bounds of a spread map, so a map may begin to grow at any moment.
+    pub has_stated_map: AtomicBool,
     /// The certificates and secrets of its sockets.
     pub(crate) tls: AssertUnwindSafe<crate::tls::Tls>,
     /// Clients of other nodes wait to hear of changed keys, so this node's leaders tell each commit at once. The front sets it.
@@ -114,6 +116,7 @@ impl Directory {
             placement,
             groups: GroupTable::new(node, &table),
             has_growing_map: AtomicBool::new(table.bounds.is_some()),
+            has_stated_map: AtomicBool::new(table.stated.is_some()),
             table: RwLock::new(Arc::new(table)),
             nodes: NodeTable::new(node),
             shards: ShardTable((0..placement.shards).map(|_| ShardFacts::default()).collect()),
@@ -215,6 +218,7 @@ impl Directory {
         if known.age() < table.age() || runtime::mutant!("table.replayed_is_taken") {
             self.groups.follow(table);
             self.has_growing_map.store(table.bounds.is_some(), Ordering::Relaxed);
+            self.has_stated_map.fetch_or(table.stated.is_some(), Ordering::Relaxed);
             *known = Arc::clone(table);
         }
     }

@@ -3,7 +3,7 @@
 //! Each group has a first key, its *bound*, which never changes. Its slots only stand for its place in the order of the groups, so
 //! that orders, placing and the balancer treat it as they treat Redis's groups. The group itself does not know them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use machine::Span;
 use net::ranges::{GroupRange, Ranges};
@@ -21,6 +21,16 @@ const SLOTS_MIN: usize = 8;
 
 /// The first key of each group. The new group of a split by the balancer has none at first.
 pub type Bounds = BTreeMap<GroupId, Vec<u8>>;
+
+/// The keys of each group.
+pub fn spans_of(bounds: &Bounds) -> BTreeMap<GroupId, Span> {
+    let firsts = BTreeSet::from_iter(bounds.values());
+    let span = |first: &Vec<u8>| Span {
+        start: first.clone(),
+        end: firsts.range::<Vec<u8>, _>(first..).nth(1).map(|end| end.to_vec()),
+    };
+    bounds.iter().map(|(group, first)| (*group, span(first))).collect()
+}
 
 /// A key as text. A byte that is no printable ASCII is `\xNN`, and a backslash is doubled.
 pub fn key_text(key: &[u8]) -> String {
@@ -50,7 +60,7 @@ pub fn key_of_text(text: &str) -> Option<Vec<u8>> {
 }
 
 impl Table {
-    /// Whether it is of a growing map that has begun a split. The only group of any other map has no locks.
+    /// Whether it is of a growing map that has begun a split, or was spread. The only group of any other map has no locks.
     pub fn has_grown(&self) -> bool {
         self.bounds.is_some() && self.version > 1
     }
@@ -100,7 +110,21 @@ impl Table {
         let mut next = self.clone();
         next.version += 1;
         match (change, &self.bounds) {
-            (TableChange::Grow, Some(_)) => Err(Verdict::Done),
+            (TableChange::Grow | TableChange::State(_) | TableChange::Adopted(_), Some(_)) => {
+                Err(Verdict::Done)
+            }
+            (TableChange::State(stated), None) if self.stated.as_ref() == Some(stated) => Err(Verdict::Done),
+            (TableChange::State(stated), None) if self.version == 0 || self.stated.is_some() => {
+                self.adopted_ranges(stated).ok_or(Verdict::NoNeighbours)?;
+                next.ranges = Ranges::listed(self.ranges.by_id().collect()).ok_or(Verdict::Outdated)?;
+                next.stated = Some(stated.clone());
+                Ok(next)
+            }
+            (TableChange::Adopted(bounds), None) if self.stated.is_some() => {
+                next.ranges = self.adopted_ranges(bounds).ok_or(Verdict::Outdated)?;
+                (next.stated, next.bounds) = (None, Some(bounds.clone()));
+                Ok(next)
+            }
             (TableChange::Grow, None) if self.version == 0 && !self.ranges.has_several() => {
                 next.ranges = Ranges::listed(self.ranges.by_id().collect()).ok_or(Verdict::Outdated)?;
                 next.bounds = Some([(GroupId(1), Vec::new())].into());
@@ -130,6 +154,21 @@ impl Table {
             }
             _ => Err(Verdict::Outdated),
         }
+    }
+
+    /// The ranges after an adoption, with the slots in the order of the keys. `None`: these are no bounds for its groups.
+    fn adopted_ranges(&self, bounds: &Bounds) -> Option<Ranges> {
+        let by_key = BTreeMap::from_iter(bounds.iter().map(|(group, first)| (&first[..], *group)));
+        let is_sound = self.ranges.by_id().map(|range| range.group).eq(bounds.keys().copied())
+            && by_key.len() == bounds.len()
+            && by_key.first_key_value() == Some((&&[][..], &GroupId(1)))
+            && by_key.keys().all(|first| first.len() <= BOUNDARY_BYTES_MAX);
+        let range = |(group, other)| GroupRange {
+            group,
+            slots: self.ranges.slots(other),
+            version: self.ranges.version(group).next(),
+        };
+        Ranges::listed(by_key.into_values().zip(self.ranges.all()).map(range).collect()).filter(|_| is_sound)
     }
 
     /// Gives out the slots of a growing map anew if a group has too few to split, and then returns the ranges as they were.
@@ -231,6 +270,23 @@ mod tests {
         }
         assert!(table.key_ranges().map(|(_, first)| first).is_sorted() && table.key_ranges().count() == 300);
         assert_eq!(change(table, &split(&[9; BOUNDARY_BYTES_MAX + 1])), Err(Verdict::NoNeighbours));
+    }
+
+    #[test]
+    fn a_spread_map_has_the_bounds_that_its_groups_have_taken() {
+        let bounds = |firsts: [&str; 3]| Bounds::from_iter((1..).map(GroupId).zip(firsts.map(Vec::from)));
+        let (table, taken) = (&mut Table::founded(3), bounds(["", "t", "m"]));
+        assert_eq!(change(table, &TableChange::Adopted(taken.clone())), Err(Verdict::Outdated));
+        for wrong in [["a", "", "m"], ["", "m", "m"]] {
+            assert_eq!(change(table, &TableChange::State(bounds(wrong))), Err(Verdict::NoNeighbours));
+        }
+        for stated in [taken.clone(), bounds(["", "a", "b"])] {
+            assert_eq!(change(table, &TableChange::State(stated)), Ok(()));
+        }
+        assert_eq!(change(table, &split(b"c")), Err(Verdict::Outdated));
+        assert_eq!(change(table, &TableChange::Adopted(taken)), Ok(()));
+        assert_eq!([b"l", b"m", b"t"].map(|key| table.group_of_key(key).unwrap().0), [1, 3, 2]);
+        assert!(table.has_grown() && table.stated.is_none());
     }
 
     #[test]

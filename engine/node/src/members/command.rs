@@ -277,7 +277,9 @@ pub(crate) fn level_needed(command: &[u8]) -> Level {
             TableChange::Grow
             | TableChange::SplitAtKey { .. }
             | TableChange::Bound { .. }
-            | TableChange::Restore(_),
+            | TableChange::Restore(_)
+            | TableChange::State(_)
+            | TableChange::Adopted(_),
         )) => crate::base::level::GROWING.needs,
         Ok(Command::Unset { .. }) => UNSET.needs,
         Ok(Command::Stop { .. } | Command::Skip { .. }) => SKIP.needs,

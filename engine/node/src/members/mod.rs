@@ -33,7 +33,7 @@ mod versions;
 mod whereabouts;
 
 pub(crate) use balancing::Trial;
-pub use bounds::{BOUNDARY_BYTES_MAX, key_of_text, key_text};
+pub use bounds::{BOUNDARY_BYTES_MAX, Bounds, key_of_text, key_text, spans_of};
 #[cfg(feature = "fuzzing")]
 pub use command::command_again;
 #[cfg(feature = "simulation")]

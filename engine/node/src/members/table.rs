@@ -22,8 +22,9 @@ use super::encoding::{Fields, Malformed, put_long_bytes, put_u16, put_u64};
 use super::placing::Placing;
 use crate::base::placement::Placement;
 
-/// The bit in the state of an encoded table which says that it has bounds.
+/// The bits in the state of an encoded table which say that it has bounds, and stated ones.
 const HAS_BOUNDS: u8 = 8;
+const HAS_STATED: u8 = 16;
 
 /// The disks that are the first voters of a group.
 pub(crate) type Founders = Vec<(NodeId, u64)>;
@@ -57,7 +58,7 @@ pub enum TableChange {
     Founded { group: GroupId },
     /// Retires the unfounded group, and makes an empty one in its place, on the same shard of a node with `shards`.
     Refound { group: GroupId, shards: u16 },
-    /// Lets the map in the only group grow. Needs `GROWING`, as do the next two.
+    /// Lets the map in the only group grow. Needs `GROWING`, as do all that follow.
     Grow,
     /// Makes a new group for the keys of such a map from `key` to the end of their range.
     SplitAtKey { key: Vec<u8>, shards: u16 },
@@ -65,6 +66,10 @@ pub enum TableChange {
     Bound { group: GroupId, key: Vec<u8> },
     /// Gives a new cluster the table of a restored map. A restore writes it as the first entry.
     Restore(Box<Table>),
+    /// Has the groups of a spread map [become ranges](crate::moves::adopt) with these first keys.
+    State(Bounds),
+    /// Records that they have, and lets the map grow.
+    Adopted(Bounds),
 }
 
 /// The table.
@@ -82,6 +87,8 @@ pub struct Table {
     pub extractor: Option<NodeId>,
     /// The first keys of the groups of a growing map.
     pub bounds: Option<Bounds>,
+    /// Those that the program of a spread map has stated, until its groups have them.
+    pub stated: Option<Bounds>,
     /// The nodes that hold each group.
     pub placing: Placing,
     /// The founders of the groups that splits have made.
@@ -100,6 +107,7 @@ impl Table {
             is_cancelled: false,
             extractor: None,
             bounds: None,
+            stated: None,
             placing: Placing::default(),
             founders: BTreeMap::new(),
             retired: BTreeSet::new(),
@@ -193,7 +201,9 @@ impl Table {
             TableChange::Grow
             | TableChange::SplitAtKey { .. }
             | TableChange::Bound { .. }
-            | TableChange::Restore(_) => {
+            | TableChange::Restore(_)
+            | TableChange::State(_)
+            | TableChange::Adopted(_) => {
                 return self.with_bounds_changed(change, founders);
             }
             TableChange::Moved { from, before, ref slots } => {
@@ -316,7 +326,7 @@ impl Table {
     /// `[version 8][groups 2 ..][retired 2 ..][has an order 1 ..][placing ..]`. A group is its id 2, first slot 2, end 2, version 2, and its
     /// founders 2 .., each a node 2 and an incarnation 8. An order is two groups, the first slot and the end, 2 bytes each.
     /// A 2 in place of its 1 says that it is cancelled, and either is greater by 2 if an extractor 2 follows the order.
-    /// It is greater by 8 if the [bounds] follow the placing.
+    /// It is greater by 8 if the [bounds] follow the placing, and by 16 if stated ones do.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_u64(&mut out, self.version);
@@ -336,14 +346,15 @@ impl Table {
             u8::from(self.order.is_some())
                 + u8::from(self.is_cancelled)
                 + 2 * u8::from(self.extractor.is_some())
-                + HAS_BOUNDS * u8::from(self.bounds.is_some()),
+                + HAS_BOUNDS * u8::from(self.bounds.is_some())
+                + HAS_STATED * u8::from(self.stated.is_some()),
         );
         if let Some(MoveOrder { from, to, slots }) = &self.order {
             put_all(&mut out, [id_of(*from), id_of(*to), slots.start, slots.end]);
         }
         self.extractor.iter().for_each(|node| put_u16(&mut out, node.0));
         self.placing.put(&mut out);
-        self.bounds.iter().for_each(|bounds| bounds::put(bounds, &mut out));
+        self.bounds.iter().chain(&self.stated).for_each(|bounds| bounds::put(bounds, &mut out));
         out
     }
 
@@ -368,7 +379,7 @@ impl Table {
                 .ok_or(Malformed)?;
         }
         let retired = (0..fields.u16()?).map(|_| read_id(fields)).collect::<Result<_, _>>()?;
-        let (state, has_bounds) = fields.byte().map(|byte| (byte & !HAS_BOUNDS, byte & HAS_BOUNDS > 0))?;
+        let (state, bits) = fields.byte().map(|byte| (byte & !(HAS_BOUNDS | HAS_STATED), byte))?;
         let order = match state {
             0 => None,
             _ => Some(MoveOrder { from: read_id(fields)?, to: read_id(fields)?, slots: read_slots(fields)? }),
@@ -383,7 +394,8 @@ impl Table {
             order,
             is_cancelled: matches!(state, 2 | 4),
             extractor,
-            bounds: has_bounds.then(|| bounds::read(fields)).transpose()?,
+            bounds: (bits & HAS_BOUNDS > 0).then(|| bounds::read(fields)).transpose()?,
+            stated: (bits & HAS_STATED > 0).then(|| bounds::read(fields)).transpose()?,
             placing,
             founders,
             retired,
@@ -397,6 +409,7 @@ impl TableChange {
         match *self {
             TableChange::Split { founded, .. } | TableChange::Merge { founded, .. } => founded,
             TableChange::Grow | TableChange::Restore(_) => 1,
+            TableChange::State(ref bounds) => u16::try_from(bounds.len()).unwrap_or(0),
             _ => 0,
         }
     }
@@ -423,6 +436,10 @@ impl TableChange {
             TableChange::Restore(ref table) => {
                 put_all(out, [11]);
                 put_long_bytes(out, &table.encode());
+            }
+            TableChange::State(ref bounds) | TableChange::Adopted(ref bounds) => {
+                put_all(out, [if matches!(self, TableChange::State(_)) { 12 } else { 13 }]);
+                bounds::put(bounds, out);
             }
             TableChange::Bound { group, ref key } => {
                 put_all(out, [10, id_of(group)]);
@@ -453,6 +470,8 @@ impl TableChange {
             9 => TableChange::SplitAtKey { shards: fields.u16()?, key: fields.long_bytes()?.to_vec() },
             10 => TableChange::Bound { group: read_id(fields)?, key: fields.long_bytes()?.to_vec() },
             11 => TableChange::Restore(Box::new(Table::decode(fields.long_bytes()?).ok_or(Malformed)?)),
+            12 => TableChange::State(bounds::read(fields)?),
+            13 => TableChange::Adopted(bounds::read(fields)?),
             _ => return Err(Malformed),
         })
     }

@@ -24,8 +24,15 @@ pub struct MapKeys {
     pub entry_bytes_max: usize,
 }
 
-fn standing_of(holdings: &Holdings) -> Result<Standing, Trouble> {
+pub(super) fn standing_of(holdings: &Holdings) -> Result<Standing, Trouble> {
     Format::Named.decode(&holdings.own).map_err(|_| MALFORMED)
+}
+
+/// A cutover as the changes of a Prepare.
+pub(super) fn change_of(cutover: &Cutover) -> Vec<u8> {
+    let mut change = vec![CUTOVER];
+    Format::Named.encode(cutover, &mut change).expect("numbers and bytes can be written");
+    change
 }
 
 impl Cargo for MapKeys {
@@ -51,14 +58,12 @@ impl Cargo for MapKeys {
     ) -> Result<Vec<u8>, Trouble> {
         let (source, target, id) = (standing_of(source)?, standing_of(target)?, mover.id);
         let keys = mover.table.moving_keys().filter(|_| !slots.is_empty()).unwrap_or(Span::NONE);
-        let cutover = Cutover {
+        Ok(change_of(&Cutover {
             inflow: Inflow { attempt: (id.age_ms, id.nonce), keys, round: mover.rounds[1] },
             revision: next_revision(source.revision.max(target.revision), id.age_ms),
             source,
-        };
-        let mut change = vec![CUTOVER];
-        Format::Named.encode(&cutover, &mut change).expect("numbers and bytes can be written");
-        Ok(change)
+            adopted: None,
+        }))
     }
 }
 

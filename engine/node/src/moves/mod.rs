@@ -22,8 +22,10 @@
 //! | `mover.rs` | one step |
 //! | `extraction.rs` | the one step of a large split, whose keys travel as files |
 //! | `key_ranges.rs` | the one step that moves a range of a map's keys |
+//! | `adoption.rs` | the groups of a spread map become ranges |
 //! | this one | when a shard begins a step, and its pace |
 
+mod adoption;
 pub(crate) mod extraction;
 mod key_ranges;
 mod mover;
@@ -34,6 +36,7 @@ use std::sync::Arc;
 
 use net::level::Level;
 
+pub use adoption::{Fitting, adopt};
 pub(crate) use key_ranges::CUTOVER;
 pub use key_ranges::MapKeys;
 pub use mover::{Cargo, Mover};

@@ -29,7 +29,7 @@ const ROUND_TIME: Duration = Duration::from_millis(8);
 /// [a bound](Cargo::round_bytes_max).
 const CATCHING_ROUNDS: u32 = 24;
 /// How long the step waits for its locks, and how often it asks for them.
-const PATIENCE: Duration = Duration::from_millis(200);
+pub(super) const PATIENCE: Duration = Duration::from_millis(200);
 const LOCK_ATTEMPTS: u32 = 16;
 /// How often a step looks whether hidden keys are freed, and the time between two looks.
 const FREEING_LOOKS_MAX: u32 = 50;

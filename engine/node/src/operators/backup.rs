@@ -85,9 +85,12 @@ impl Backup<'_> {
     /// The ranges of a growing map at a moment. `before` is the table from before that.
     fn ranges_of(&self, before: &Table, moment: &[GroupMoment]) -> Result<Option<MapRanges>, BackupError> {
         let table = self.directory.table();
+        if before.stated.is_some() || table.stated.is_some() {
+            return Err(BackupError::Unavailable("the groups of the map are becoming its ranges".to_owned()));
+        }
         let Some(bounds) = &table.bounds else { return Ok(None) };
         let saved = match moment {
-            [] if before.has_grown() => {
+            [] if before.has_grown() || before.ranges.has_several() => {
                 return Err(BackupError::Unavailable("the ranges were not saved at one moment".to_owned()));
             }
             [] => Vec::from_iter(before.ranges.by_id()),

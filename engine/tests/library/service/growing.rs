@@ -20,17 +20,17 @@ fn growing(nodes: u16, settings: impl Fn(Builder) -> Builder) -> LocalCluster {
     cluster
 }
 
-fn first_keys(engine: &Engine) -> Vec<Vec<u8>> {
+pub(super) fn first_keys(engine: &Engine) -> Vec<Vec<u8>> {
     engine.map_ranges().into_iter().map(|(_, first)| first).collect()
 }
 
-fn split(engine: &Engine, key: &[u8]) {
+pub(super) fn split(engine: &Engine, key: &[u8]) {
     until(|| wait(engine.split_map(key)) != Err(RegroupError::Busy));
     until(|| first_keys(engine).contains(&key.to_vec()));
 }
 
 /// Merges a range into the one before it.
-fn merge(engine: &Engine, place: usize) {
+pub(super) fn merge(engine: &Engine, place: usize) {
     let ranges = engine.map_ranges();
     until(|| wait(engine.merge_groups(ranges[place].0, ranges[place - 1].0)) != Err(RegroupError::Busy));
     until(|| engine.map_ranges().len() < ranges.len());

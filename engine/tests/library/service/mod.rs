@@ -7,6 +7,7 @@ mod guide;
 mod long_work;
 mod operations;
 mod relay;
+mod spread;
 mod third_release;
 mod timers;
 mod versions;

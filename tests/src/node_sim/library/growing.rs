@@ -29,6 +29,13 @@ pub(super) struct Regrouper {
     random: Rng,
     /// The keys at which ranges may begin.
     keys: Vec<Vec<u8>>,
+    /// The order that lets the map grow.
+    first: TableChange,
+}
+
+/// The first keys of the groups of a spread map: the second has the counts, and the third the leased keys.
+fn spread_bounds() -> impl Iterator<Item = (GroupId, Vec<u8>)> {
+    (1..).map(GroupId).zip([Vec::new(), COUNTS.encode_prefix(&()), LEASED.encode_prefix(&())])
 }
 
 impl Regrouper {
@@ -37,7 +44,7 @@ impl Regrouper {
         let (table, random) = (script.world.table()?, &mut self.random);
         let groups = Vec::from_iter(table.key_ranges().map(|(group, _)| group));
         let change = match (&table.order, random.u8(..40)) {
-            _ if groups.is_empty() => TableChange::Grow,
+            _ if groups.is_empty() => self.first.clone(),
             (Some(order), 0) if random.u8(..8) == 0 => TableChange::Cancel { from: order.from },
             (None, 0..2) if random.usize(1..7) < groups.len() => {
                 let place = random.usize(1..groups.len());
@@ -66,17 +73,23 @@ impl Regrouper {
 }
 
 /// Three nodes of two shards, or five with three replicas, whose map regroups at these keys and around the keys of locks.
-fn growing(random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
+fn growing(random: &mut Rng, trace: Trace, keys: Vec<Vec<u8>>) -> Programs {
+    growing_from(1, random, trace, keys)
+}
+
+/// The same for a map that is spread over some groups.
+fn growing_from(groups: u32, random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
     let (entry_bytes_max, nodes) = ([usize::MAX, 16 << 10][random.usize(..2)], [3, 5][random.usize(..2)]);
     let mut programs = Programs::of(Script::begin(random.fork(), trace, nodes, |profile| {
         let placement =
             Placement { replicas: 3, zones: 0, replace_after_us: 600_000_000, is_restless: false };
         profile.placement = (nodes > 3).then_some(placement);
-        (profile.program, profile.shards) = (Some(MAP), 2);
+        (profile.program, profile.shards, profile.groups) = (Some(MAP), 2, groups);
         profile.entry_bytes_max = profile.entry_bytes_max.min(entry_bytes_max);
     }));
     keys.extend([&b"\0a"[..], b"\0locks/d", b"\x01"].map(<[u8]>::to_vec));
-    programs.regrouper = Some(Regrouper { random: random.fork(), keys });
+    let first = if groups > 1 { TableChange::State(spread_bounds().collect()) } else { TableChange::Grow };
+    programs.regrouper = Some(Regrouper { random: random.fork(), keys, first });
     programs
 }
 
@@ -176,7 +189,9 @@ fn count_boundaries() -> Vec<Vec<u8>> {
 
 impl Counter {
     fn of(programs: &mut Programs, machine: usize, observed: &Arc<Mutex<Observed>>) -> Counter {
-        let (map, tasks) = (Map::new(programs.group(machine)), programs.tasks[machine].clone());
+        let (first, tasks) = (programs.group(machine), programs.tasks[machine].clone());
+        let bounds = spread_bounds().take(programs.script.world.profile.groups as usize);
+        let map = Map::spread(bounds.map(|(group, key)| (key, first.sibling(group))));
         Counter { observed: Arc::clone(observed), machine: u8::try_from(machine).expect("three"), map, tasks }
     }
 
@@ -271,24 +286,34 @@ impl Counter {
                 self.map.watch_from(COUNTS.encode_prefix(&()), &Cursor::try_from(cursor).expect("a cursor"));
             for _ in 0..random.u8(1..) {
                 let update = updates.recv().await?;
-                let (seen, cursor) = &mut self.observed().watched[own];
-                for (key, count) in update.rows(COUNTS)? {
-                    let last = seen.insert(key, count.unwrap_or(0)).unwrap_or(0);
-                    require!(
-                        count == Some(last + 1),
-                        CHECK,
-                        "machine {own} sees {count:?} after {last} in {key:?}"
-                    );
-                }
-                *cursor = update.cursor.into();
+                update.rows(COUNTS)?.into_iter().for_each(|(key, count)| self.see(key, count));
+                self.observed().watched[own].1 = update.cursor.into();
             }
             self.pause(random.u64(..1500)).await;
         }
     }
 
+    /// The same in a spread map, which has no cursors. It begins with the first count.
+    async fn watch_spread(self) -> Result<(), MapError> {
+        let (own, mut watch) = (usize::from(self.machine), self.map.watch(COUNTS.encode_prefix(&()), 0));
+        self.observed().watched[own].0.clear();
+        loop {
+            for (key, value) in watch.recv().await?.changes {
+                let count = value.map(|value| COUNTS.decode_value_of(&key, &value)).transpose()?;
+                self.see(COUNTS.decode_key(&key)?, count);
+            }
+        }
+    }
+
+    fn see(&self, key: (u8, u8), count: Option<u64>) {
+        let own = usize::from(self.machine);
+        let last = self.observed().watched[own].0.insert(key, count.unwrap_or(0)).unwrap_or(0);
+        require!(count == Some(last + 1), CHECK, "machine {own} sees {count:?} after {last} in {key:?}");
+    }
+
     /// Puts leased keys, which are gone when their lease is revoked. Some leases end by their time instead.
     async fn lease(&self, random: &mut Rng) -> Result<(), MapError> {
-        let lease = self.map.lease(Duration::from_secs(3)).await?;
+        let lease = self.map.lease_beside(LEASED.encode_prefix(&()), Duration::from_secs(3)).await?;
         let keys = [0, 1].map(|side| LEASED.encode_key(&(side, self.machine, lease.id())));
         for key in &keys {
             self.map.put_leased(key.clone(), LEASED.encode_value(&())?, &lease).await?;
@@ -307,10 +332,9 @@ impl Counter {
         Ok(())
     }
 
-    fn begin_watch(&self, random: &mut Rng) {
-        let (own, random) = (self.clone(), random.fork());
+    fn begin_watch(&self, watch: impl Future<Output = Result<(), MapError>> + Send + 'static) {
         self.tasks.spawn(async move {
-            let ended = own.watch(random).await;
+            let ended = watch.await;
             require!(
                 ended == Err(ringraft::QueryError::Dead.into()),
                 CHECK,
@@ -346,7 +370,7 @@ pub fn watches_ids_and_leases_follow_their_keys(mut random: Rng, trace: Trace) {
     let first = begin_counts(&mut programs);
     disturb(&mut programs, &mut random, |programs, machine, random| {
         let (counter, mut own) = (Counter::of(programs, machine, &first.observed), random.fork());
-        counter.begin_watch(random);
+        counter.begin_watch(counter.clone().watch(random.fork()));
         counter.tasks.spawn(counter.clone().count(random.fork()));
         counter.tasks.clone().spawn(async move {
             while !counter.observed().is_over {
@@ -355,7 +379,33 @@ pub fn watches_ids_and_leases_follow_their_keys(mut random: Rng, trace: Trace) {
             }
         });
     });
-    await_watchers(&mut programs, &first);
+    end_counts_and_leases(programs, &first);
+}
+
+/// The groups of a spread map become ranges once the last has no lease, and its handles go on with their watches and ids.
+pub fn a_spread_map_begins_to_grow(mut random: Rng, trace: Trace) {
+    let mut programs = growing_from(3, &mut random, trace, count_boundaries());
+    let first = Counter::of(&mut programs, 0, &Arc::default());
+    disturb(&mut programs, &mut random, |programs, machine, random| {
+        let (counter, mut own) = (Counter::of(programs, machine, &first.observed), random.fork());
+        counter.begin_watch(counter.clone().watch_spread());
+        counter.tasks.spawn(counter.clone().count(random.fork()));
+        counter.tasks.clone().spawn(async move {
+            for round in (0..).take_while(|_| !counter.observed().is_over) {
+                if round < 2 || counter.map.snapshot().await.is_ok() {
+                    let _tried_again = counter.lease(&mut own).await;
+                }
+                counter.pause(50).await;
+            }
+        });
+    });
+    programs.find("the adoption", |programs| programs.script.world.table()?.bounds.as_ref().map(drop));
+    programs.pass(3_000_000);
+    end_counts_and_leases(programs, &first);
+}
+
+fn end_counts_and_leases(mut programs: Programs, counter: &Counter) {
+    await_watchers(&mut programs, counter);
     let map = Map::new(programs.group(0));
     programs.find("the end of all leases", |programs| {
         programs.pass(500_000);
@@ -371,7 +421,7 @@ pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
     let first = begin_counts(&mut programs);
     for machine in 0..NODES {
         let counter = Counter::of(&mut programs, machine, &first.observed);
-        counter.begin_watch(&mut random);
+        counter.begin_watch(counter.clone().watch(random.fork()));
         counter.tasks.clone().spawn(async move {
             for round in (0..).take_while(|_| !counter.observed().is_over) {
                 let mut answers = Vec::new();

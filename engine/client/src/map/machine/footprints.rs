@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 
-use machine::{Footprint, Key, Span};
+use machine::{Footprint, Key, NotYet, Span, View};
 
-use super::Question;
+use super::{Misfit, Question};
 use crate::map::LOCKS;
 use crate::map::command::{Clause, Commit};
-use crate::map::keys::{DATA, LEASED, REVISION, span_of, span_under, without_locks};
+use crate::map::keys::{DATA, GRANTED, LEASED, REVISION, lock_keys, span_of, span_under, without_locks};
 
 pub(super) fn of_command(commit: &Commit) -> Footprint {
     // Only a restore changes the floor of the tokens, and each range has it.
@@ -48,6 +48,27 @@ pub(super) fn stored_spans(keys: &Span) -> Vec<Span> {
         .into_iter()
         .flat_map(|first| spans.iter().map(move |span| span_under(first, span)))
         .collect()
+}
+
+/// The first thing in a group that does not belong to the range with these keys.
+pub(super) fn misfit(keys: &Span, view: &View<'_>) -> Result<Option<Misfit>, NotYet> {
+    let is_home = keys.start.is_empty();
+    for first in [GRANTED, LEASED].into_iter().filter(|_| !is_home) {
+        if view.range(vec![first]..vec![first + 1]).next().transpose()?.is_some() {
+            return Ok(Some(Misfit::Lease));
+        }
+    }
+    // Each range has the floor of the tokens.
+    let mut own = without_locks(keys);
+    own.push(if is_home { lock_keys() } else { Span::of_key(LOCKS) });
+    own.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    let holes = Vec::from_iter(own.iter().map(|span| (&span.start[..], span.end.as_deref())));
+    for foreign in Span::ALL.without(&holes) {
+        if let Some(item) = view.stored().revisions(span_under(DATA, &foreign).ends()).next() {
+            return Ok(Some(Misfit::Key(item?.0[1..].to_vec().into())));
+        }
+    }
+    Ok(None)
 }
 
 /// The tie of a leased key.

@@ -51,6 +51,8 @@ pub enum Question {
     Check(Box<Commit>, u64),
     /// The first leases from this one on that have ended, and may still have keys in some range.
     Ended(u64),
+    /// What keeps a group of a spread map from becoming the range with these keys.
+    Misfit(Span),
 }
 
 /// Refuses postcard, which is for clusters whose leaders may be of release 0.2.0.
@@ -83,6 +85,17 @@ pub enum Found {
     Checked(Checked),
     /// To [`Question::Ended`].
     Ended(Vec<u64>),
+    /// To [`Question::Misfit`].
+    Misfit(Option<Misfit>),
+}
+
+/// What a range of a growing map cannot have.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Misfit {
+    /// A key of another range.
+    Key(Key),
+    /// A lease, unless it is the home.
+    Lease,
 }
 
 /// Keys with their values, one behind the other in one piece of memory: the lengths of both, 4 bytes each, then both.
@@ -202,6 +215,7 @@ impl Machine for MapMachine {
             Question::Reservations(()) => reservations::stored(view).map(Found::Reservations),
             Question::Check(..) => Ok(Found::Checked(Checked::Fails)),
             Question::Ended(first) => writing::ended_leases(first, view).map(Found::Ended),
+            Question::Misfit(keys) => footprints::misfit(&keys, view).map(Found::Misfit),
             Question::Dated(key) => {
                 let (value, revision) = (view.get(own(&key)), writing::revision_of(view, &key));
                 Ok(Found::Dated(value?.map(ByteBuf::from), revision?))

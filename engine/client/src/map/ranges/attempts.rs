@@ -173,19 +173,22 @@ impl Attempts {
         // No other command may get a revision between the locks and a revision that all parts have in common.
         let is_dated = whole.clauses.contains(&Clause::Dated);
         let claim = |route, part: &Part| {
-            let (id, claim) = (id.filter(|_| route == id_route), Claim::whole());
-            let own = || claim_of(request::footprint::<MapMachine>(&part.check, id));
+            let own =
+                || claim_of(request::footprint::<MapMachine>(&part.check, id.filter(|_| route == id_route)));
             (
-                if is_dated { claim } else { own() },
-                id.map(|id| request::recall::<MapMachine>(id, self.context.wall_ms.get())),
+                if is_dated { Claim::whole() } else { own() },
+                // A spread map has kept a program's id with the keys of its command.
+                id.filter(|(_, sequence)| route == id_route || *sequence == 0)
+                    .map(|id| request::recall::<MapMachine>(id, self.context.wall_ms.get())),
             )
         };
         let granted = self.lock(&parts, false, claim).await?;
-        if let Some(own) = granted.iter().find(|granted| id.is_some() && granted.group == id_route.group())
-            && let (_, Some::<ByteBuf>(kept)) = value_of(loans_of(own)?.nth(1))?
-            && !machine::mutant!("growing.id_not_recalled")
-        {
-            return self.link.release().await.map(|()| Ok(kept.into_vec()));
+        for own in granted.iter().filter(|_| id.is_some() && !machine::mutant!("growing.id_not_recalled")) {
+            if let Some(recalled) = loans_of(own)?.nth(1)
+                && let (_, Some::<ByteBuf>(kept)) = value_of(Some(recalled))?
+            {
+                return self.link.release().await.map(|()| Ok(kept.into_vec()));
+            }
         }
         let (last, checked) = judge(whole.reads().map(|(reads, _)| reads), &parts, &granted)?;
         let wall_ms = self.context.wall_ms.get();

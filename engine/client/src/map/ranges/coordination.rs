@@ -9,7 +9,7 @@ use machine::call::Outcome;
 use machine::call::request::Request;
 use machine::number_of;
 use node::members::Table;
-use node::moves::{Driver, MapKeys};
+use node::moves::{Driver, MapKeys, adopt};
 use node::ordered::Chores;
 use node::request::files::{ClientId, FilesRequest};
 use node::request::{ReplyTo, RequestHead, Sponsor};
@@ -19,13 +19,12 @@ use node::transactions::{Coordinator, Outgoing, Stale, StepId, Transactions, mom
 use raft::{GroupId, Time};
 
 use super::attempts::{Attempts, Context, encoded};
-use super::routes::{Ask, Route, Routes};
+use super::routes::{Ask, HOME, Route, Routes};
+use super::spread::FITTING;
 use crate::map::machine::MapMachine;
 
 /// A longer body of a Prepare travels in pieces.
 const PIECE_BYTES: usize = 2 << 20;
-/// The group that has the leases.
-const HOME: GroupId = GroupId(1);
 
 /// The transactions of one shard.
 pub struct Coordination {
@@ -38,6 +37,8 @@ pub struct Coordination {
     /// The home may have leases that have ended, and the number of the last transaction for them.
     has_ended_leases: Rc<Cell<bool>>,
     sweeper: u32,
+    /// The number of the last transaction for a spread map.
+    adopter: u32,
     has_more: bool,
 }
 
@@ -67,6 +68,7 @@ impl Coordination {
             deadline: settings.options.deadline,
             has_ended_leases: Rc::new(Cell::new(true)),
             sweeper: 0,
+            adopter: 0,
             has_more: false,
         }
     }
@@ -142,6 +144,15 @@ impl Coordination {
     /// Puts the shard's table in force, and goes on with its move.
     pub fn follow_table(&mut self, host: &Host<'_>) {
         let table = host.table();
+        if let Some(stated) = &table.stated
+            && host.leads(HOME)
+            && self.transactions.link(self.adopter).is_none()
+        {
+            self.read_clock(host);
+            let stated = stated.clone();
+            self.adopter =
+                self.start(Sponsor::Cluster, async move |own| adopt(&own.link, &stated, FITTING).await);
+        }
         if table.bounds.is_none() {
             return;
         }
@@ -160,7 +171,7 @@ impl Coordination {
 
     /// Does the work that time makes due.
     pub fn review(&mut self, host: &Host<'_>) {
-        if host.table().bounds.is_some() {
+        if host.table().bounds.is_some() || host.table().stated.is_some() {
             self.transactions.tick();
             self.follow_table(host);
             self.sweep(host);
@@ -174,7 +185,7 @@ impl Coordination {
 
     /// Begins to delete the keys of ended leases, if this shard leads the home.
     fn sweep(&mut self, host: &Host<'_>) {
-        if !host.leads(HOME) {
+        if !host.leads(HOME) || host.table().bounds.is_none() {
             self.has_ended_leases.set(true);
         } else if self.transactions.link(self.sweeper).is_none() && self.has_ended_leases.take() {
             let has_more = Rc::clone(&self.has_ended_leases);

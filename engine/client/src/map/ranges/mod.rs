@@ -8,6 +8,7 @@
 //! | `following.rs` | a watch that follows its keys |
 //! | `parts.rs` | a command over several ranges, as one part for each |
 //! | `attempts.rs` | the transactions of a node: such commands, snapshots over ranges, and the end of leases |
+//! | `spread.rs` | whether a spread map can begin to grow |
 //! | `coordination.rs` | what the front of a shard does for those, and for moves |
 
 #[cfg(feature = "node")]
@@ -20,6 +21,8 @@ mod order;
 mod parts;
 mod router;
 pub(super) mod routes;
+#[cfg(feature = "node")]
+mod spread;
 
 #[cfg(feature = "node")]
 pub use coordination::Coordination;

@@ -1,4 +1,4 @@
-//! The link that shows the ranges of a map as its first group. It sends each call to its range or to a coordinator, and again if
+//! The link that shows the ranges of a map as any of the groups that it began with. It sends each call to its range or to a coordinator, and again if
 //! that range has changed.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use raft::GroupId;
 use serde::de::DeserializeOwned;
 
 use super::order::Order;
-use super::routes::{Ask, Route, Routes};
+use super::routes::{Ask, HOME, Route, Routes};
 use crate::error::QueryError;
 use crate::group::{Group, no_answer, query_result};
 use crate::link::feed::Subscription;
@@ -74,8 +74,8 @@ enum Aim {
     Query(Span),
     /// All ranges as one, so only a map that has never split answers it.
     Whole,
-    /// The first group, whatever its range.
-    First,
+    /// The group of its handle, whatever its range.
+    Own,
     /// Each range for itself. The answer is that of the home.
     Each,
 }
@@ -108,8 +108,8 @@ struct Flight(Router, Mutex<Option<(Call, Completion<CallAnswer>)>>);
 
 impl Aim {
     /// That of a request, and the keys whose order it keeps.
-    fn of(request: &[u8]) -> (Aim, Vec<u64>) {
-        let aim = match Request::<MapMachine>::decode(request) {
+    fn of(request: &Sending) -> (Aim, Vec<u64>) {
+        let aim = match Request::<MapMachine>::decode(&request.bytes) {
             Request::Command(commit, id) => {
                 return (
                     Aim::of_command(&commit, id.map(|(id, _)| id)),
@@ -120,10 +120,10 @@ impl Aim {
             Request::Query(query) => {
                 Aim::Query(MapMachine::footprint_of_query(&query).spans.pop().unwrap_or(Span::NONE))
             }
-            Request::History(prefix) if prefix.starts_with(&own(LOCKS)) => Aim::Query(Span::NONE),
-            Request::Snapshot(SnapshotQuery::Read(..) | SnapshotQuery::Close(_)) | Request::Other => {
-                Aim::First
+            Request::History(prefix) if prefix.starts_with(&own(LOCKS)) && request.group == HOME => {
+                Aim::Query(Span::NONE)
             }
+            Request::Snapshot(SnapshotQuery::Read(..) | SnapshotQuery::Close(_)) | Request::Other => Aim::Own,
             Request::History(_) | Request::Snapshot(_) => Aim::Whole,
         };
         (aim, Vec::new())
@@ -143,11 +143,11 @@ impl Aim {
         }
     }
 
-    /// The route of its request. `None`: that is for several ranges.
-    fn route(&self, routes: &Routes) -> Option<Route> {
+    /// The route of its request, whose handle is of a `group`. `None`: it is for several ranges.
+    fn route(&self, routes: &Routes, group: GroupId) -> Option<Route> {
         match self {
-            Aim::First => Some(routes.home.at_any_version()),
-            _ if routes.is_unchanged() => Some(routes.home),
+            Aim::Own => Some(routes.home.in_group(group).at_any_version()),
+            _ if routes.is_unchanged() => Some(routes.home.in_group(group)),
             Aim::Command(spans, needs_home) => {
                 let mut all = spans
                     .iter()
@@ -164,19 +164,30 @@ impl Aim {
 }
 
 impl Router {
-    /// The link for the handles of a map.
-    pub fn over(link: Arc<dyn Link>) -> Arc<dyn Link> {
-        Arc::new(Router(Arc::new(AssertUnwindSafe(Shared {
+    /// One that knows no ranges yet.
+    pub fn new(link: Arc<dyn Link>) -> Router {
+        Router(Arc::new(AssertUnwindSafe(Shared {
             link,
             state: Mutex::default(),
             answered: Mutex::default(),
-        }))))
+        })))
+    }
+
+    /// The link for the handles of a map.
+    pub fn over(link: Arc<dyn Link>) -> Arc<dyn Link> {
+        Arc::new(Router::new(link))
     }
 
     /// The router of a group, if its map is known to grow.
     pub(in crate::map) fn of(group: &Group) -> Option<&Router> {
-        let router = group.link_as::<Router>().filter(|_| group.id() == GroupId(1))?;
+        let router = group.link_as::<Router>()?;
         router.0.link.has_growing_map().unwrap_or_else(|| !router.routes().is_unchanged()).then_some(router)
+    }
+
+    /// Whether the map of a group is known to have split, or to have been adopted.
+    pub(in crate::map) fn has_grown(group: &Group) -> bool {
+        Router::of(group)
+            .is_some_and(|router| !router.routes().is_unchanged() || router.0.link.has_grown_map())
     }
 
     pub(in crate::map) fn routes(&self) -> Arc<Routes> {
@@ -249,7 +260,7 @@ impl Router {
         tasks.until(tasks.now() + *pause).await;
         *pause = (2 * *pause).clamp(PAUSES[0], PAUSES[1]);
         let epoch = self.0.link.epoch();
-        if let Some((_, new)) = self.ask::<Routes>(Err(GroupId(1)), Ask::Routes.encode()).await? {
+        if let Some((_, new)) = self.ask::<Routes>(Err(HOME), Ask::Routes.encode()).await? {
             let (new, routes) = (new.in_epoch(epoch), &mut lock(&self.0.state).routes);
             if new.age() > routes.age() {
                 *routes = Arc::new(new);
@@ -268,7 +279,7 @@ impl Router {
         State { routes, order, .. }: &mut State,
         call: Call,
     ) -> Result<Option<Arc<Flight>>, Call> {
-        let route = call.aim.route(routes);
+        let route = call.aim.route(routes, call.request.group);
         let is_refused = route.is_some() && route == call.refused.map(|(refused, _)| refused);
         if is_refused || !order.allows(call.number, &call.keys, route) {
             return Err(Call { refused: call.refused.filter(|_| is_refused), ..call });
@@ -367,7 +378,7 @@ impl Router {
     }
 
     fn route(&self, request: Sending) -> Completion<CallAnswer> {
-        let ((aim, mut keys), (caller, answer)) = (Aim::of(&request.bytes), completion());
+        let ((aim, mut keys), (caller, answer)) = (Aim::of(&request), completion());
         keys.sort_unstable();
         keys.dedup();
         let mut state = lock(&self.0.state);
@@ -449,7 +460,7 @@ impl Wake for Flight {
 impl Link for Router {
     #[inline]
     fn call(&self, request: Sending) -> Completion<CallAnswer> {
-        let is_routed = request.group == GroupId(1) && self.0.link.has_growing_map() != Some(false);
+        let is_routed = self.0.link.has_growing_map() != Some(false);
         if is_routed && request.is_typed { self.route(request) } else { self.0.link.call(request) }
     }
 

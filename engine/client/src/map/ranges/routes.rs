@@ -11,6 +11,8 @@ use crate::map::LOCKS;
 use crate::map::command::Reads;
 use crate::map::keys::lock_keys;
 
+/// The group of the first range.
+pub(in crate::map) const HOME: GroupId = GroupId(1);
 /// The first byte of an [`Ask`]. No command begins with it.
 const ASK: u8 = 200;
 
@@ -41,6 +43,11 @@ impl Route {
         (self.version != Route::ANY).then_some(self.epoch)
     }
 
+    /// The same version of another group.
+    pub(super) fn in_group(self, group: GroupId) -> Route {
+        Route { group: group.0, ..self }
+    }
+
     /// The same group, whatever has become of its range.
     pub(in crate::map) fn at_any_version(self) -> Route {
         Route { version: Route::ANY, ..self }
@@ -59,7 +66,7 @@ pub(in crate::map) struct Routes {
 
 impl Default for Routes {
     fn default() -> Routes {
-        Routes { version: 0, home: Route::new(GroupId(1), 0), later: Vec::new() }
+        Routes { version: 0, home: Route::new(HOME, 0), later: Vec::new() }
     }
 }
 

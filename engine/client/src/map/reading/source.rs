@@ -80,6 +80,8 @@ impl Source {
         age: Age,
         scope: Scope,
     ) -> Result<Source, MapError> {
+        // A replica that lags has only the keys of its own group.
+        let age = if age == Age::Any && !Router::has_grown(group.group()) { Age::Any } else { Age::Fresh };
         loop {
             if let Some(router) = Router::of(group.group()).filter(|router| !router.routes().is_unchanged()) {
                 let cut = Cut::open((group.clone(), router.clone()), scope).await?;

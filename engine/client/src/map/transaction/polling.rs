@@ -70,11 +70,6 @@ impl State {
 }
 
 impl Poller {
-    /// A poller that never polls.
-    pub(in crate::map) fn off() -> Poller {
-        Poller(Arc::new(Shared { ignores_writes: true.into(), ..Shared::default() }))
-    }
-
     /// Notes a plain write, and starts to poll in the background if that is due.
     #[inline]
     pub(in crate::map) fn note_write(&self, map: &Handle<MapMachine>) {

@@ -1,0 +1,93 @@
+//! A spread map that begins to grow.
+
+use ringraft::{Batch, Group, Map, MapError, RegroupError, wait};
+
+use super::growing::{first_keys, merge, split};
+use super::*;
+
+const LEASE: Duration = Duration::from_secs(600);
+
+/// The keys of locks sort into group 3, and the highest into group 2.
+fn spread(group: impl Fn(u32) -> Option<Group>, last: &str) -> Map {
+    Map::spread([("", 1), ("\0a", 3), (last, 2)].map(|(first, id)| (first.into(), group(id).unwrap())))
+}
+
+fn keys(map: &Map) -> String {
+    let (up, mut down) = (map.page("a".., 99).wait().unwrap(), map.page_back("a".., 99).wait().unwrap());
+    down.reverse();
+    assert_eq!(up, down);
+    String::from_utf8(up.into_iter().flat_map(|(key, _)| key).collect()).unwrap()
+}
+
+#[test]
+fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
+    let settings = |node: Builder| node.shards(2).groups(3).deadline(PATIENCE);
+    let cluster = LocalCluster::new(3, settings, Map::machine).unwrap();
+    let engine = ready(cluster.node(1));
+    let remote = || {
+        let client = wait(cluster.client().timeout(PATIENCE).connect()).unwrap();
+        spread(|id| client.group(id), "m")
+    };
+    let (map, idle, observer) = (spread(|id| engine.group(id), "m"), [(); 3].map(|()| remote()), remote());
+    let once = |map: &Map, value: &str| map.commit(Batch::new().put("z", value).once("an id")).wait();
+    wait(map.load(["a", "l", "m", "s"].map(|key| (key, "old")))).unwrap();
+    assert_eq!(once(&map, "first"), Ok(true));
+    let (revision, lease) = (map.get_with_revision("s").wait().unwrap().1, map.lease(LEASE).wait().unwrap());
+    let mut watches = [&map, &observer].map(|map| map.watch("s", revision));
+    let (lock, elected) = (map.lock("name", LEASE).wait().unwrap(), observer.next_holder("other", 0));
+    let token = lock.token();
+    let refusal = |map: &Map| wait(engine.grow_spread_map(map)).unwrap_err().to_string();
+    assert!(refusal(&map).contains("group 3 has a lease or a lock"));
+    lock.unlock().wait().unwrap();
+    assert!(refusal(&spread(|id| engine.group(id), "n")).contains("group 2 has the key \"m\" outside"));
+    assert!(refusal(&engine.map().unwrap()).contains("each of the 3 groups once"));
+    assert_eq!(wait(engine.grow_map()), Err(RegroupError::OtherMachine));
+    assert_eq!(map.commit(Batch::new().put("a", "").put("z", "")).wait(), Err(MapError::SeveralRanges));
+
+    std::thread::scope(|scope| {
+        let elected = scope.spawn(|| elected.wait().unwrap().token);
+        assert_eq!([(); 2].map(|()| wait(engine.grow_spread_map(&map))), [Ok(()), Ok(())]);
+        let won = map.lock("other", LEASE).wait().unwrap();
+        assert_eq!(elected.join().unwrap(), won.token());
+    });
+    assert_eq!(
+        (first_keys(engine), keys(&idle[0])),
+        (["", "\0a", "m"].map(Vec::from).into(), "almsz".into())
+    );
+    assert_eq!(map.commit(Batch::new().put("a", "new").put("s", "new")).wait(), Ok(true));
+    map.put_leased("t", "", &lease).wait().unwrap();
+    split(engine, b"p");
+    merge(engine, 2);
+    merge(engine, 1);
+    assert!(map.get_with_revision("s").wait().unwrap().1 > revision);
+    assert!(idle[1].lock("name", LEASE).wait().unwrap().token() > token);
+    assert_eq!((once(&idle[2], "again"), map.get("z").wait()), (Ok(true), Ok(Some("first".into()))));
+    lease.revoke().wait().unwrap();
+    // The groups 2 and 3 have gone.
+    for map in [spread(|id| cluster.node(2).group(id), "m"), remote(), cluster.node(3).map().unwrap()] {
+        assert_eq!((map.get("m").wait(), keys(&map)), (Ok(Some("old".into())), "almsz".into()));
+        assert_eq!(map.stale_snapshot().wait().unwrap().get("s").wait(), Ok(Some("new".into())));
+    }
+    map.delete("s").wait().unwrap();
+    for watch in &mut watches {
+        assert_eq!(
+            [(); 2].map(|()| wait(watch.recv()).unwrap().changes.remove(0).1),
+            [Some("new".into()), None]
+        );
+    }
+}
+
+#[test]
+fn a_map_that_was_spread_outlives_a_restart_and_a_restore() {
+    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<2>());
+    let builder = |name| node(1, &dir.path().join(name), &peers[..1]);
+    for name in ["a", "z"] {
+        let engine = builder("old").groups(3).start(Map::machine).unwrap();
+        let map = spread(|id| ready(&engine).group(id), "m");
+        map.put(name, "").wait().unwrap();
+        wait(engine.grow_spread_map(&map)).unwrap();
+        wait(engine.backup(dir.path().join(name))).unwrap();
+    }
+    let engine = builder("new").restore_from(dir.path().join("z")).start(Map::machine).unwrap();
+    assert_eq!((keys(&ready(&engine).map().unwrap()), first_keys(&engine).len()), ("az".into(), 3));
+}
