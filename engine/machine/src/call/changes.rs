@@ -81,19 +81,24 @@ pub(crate) fn encode_under<'b>(prefix: &[u8], changes: impl Iterator<Item = Writ
 #[doc(hidden)]
 pub fn within(changes: &[u8], span: &Span) -> Vec<u8> {
     let mut out = Vec::new();
+    add_within(changes, span, &mut out);
+    out
+}
+
+/// Appends the same.
+pub(crate) fn add_within(changes: &[u8], span: &Span, out: &mut Vec<u8>) {
     for change in Written::decode_all(changes) {
         match change {
-            Written::Key(key, _) if span.contains(key) => change.encode(&mut out),
+            Written::Key(key, _) if span.contains(key) => change.encode(out),
             Written::Key(..) => {}
             Written::Cleared(start, end) => {
                 let cleared = span.and(&Span { start: start.to_vec(), end: end.map(<[u8]>::to_vec) });
                 if !cleared.is_empty() {
-                    Written::Cleared(&cleared.start, cleared.end.as_deref()).encode(&mut out);
+                    Written::Cleared(&cleared.start, cleared.end.as_deref()).encode(out);
                 }
             }
         }
     }
-    out
 }
 
 /// The changes of a revision that a reader has not `seen`.

@@ -3,9 +3,10 @@
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
-use super::history::STRETCH;
+use super::history::History;
+use super::stored_history::{self, Entries, Item};
 use super::{Head, Runner, Versions};
-use crate::call::changes::{HistoryPage, RangePage, within};
+use crate::call::changes::{RangePage, within};
 use crate::call::request::Logged;
 use crate::definition::Machine;
 use crate::format::Format;
@@ -15,8 +16,11 @@ use crate::state::{Arrival, Cutover, Growth, Inflow, Key, Keys, Marks, NotYet, S
 /// A group keeps the histories of at most this many arrivals.
 const ARRIVALS_MAX: usize = 64;
 
-/// The key of a piece of an entry's changes that has come with a move. The pieces of a move have rising numbers.
-pub fn arrived_key(number: u64, revision: u64, piece: u64) -> Vec<u8> {
+/// Stands in the key of an arrival's tail where a piece has its number.
+pub(super) const ARRIVED_TAIL: u64 = u64::MAX;
+
+/// The key of an item of the history that has come with a move.
+pub(super) fn arrived_key(number: u64, revision: u64, piece: u64) -> Vec<u8> {
     Reserved::Arrived.key(number, &(revision, piece).to_key())
 }
 
@@ -157,39 +161,27 @@ impl<M: Machine> Runner<M> {
         let unseen = arrivals.find(|arrival| seen.lowest_in(&arrival.keys.and(span)) < arrival.at);
         let span = unseen.map_or_else(|| span.clone(), |arrival| arrival.keys.and(span));
         let after = seen.lowest_in(&span);
-        let mut page = match unseen {
-            Some(arrival) => arrived_page(keys, arrival, after)?,
-            None => self.head.history.page(keys, &self.tail, b"", after, self.head.revision)?,
+        let (entries, bounds) = match unseen {
+            Some(arrival) => (arrived_entries(keys, arrival, after), (arrival.forgotten, arrival.at)),
+            None => (
+                History::entries(keys, &self.tail, after),
+                (self.head.history.forgotten(), self.head.revision),
+            ),
         };
-        page.entries.retain_mut(|(_, changes)| {
-            *changes = within(changes, &span);
-            !changes.is_empty()
-        });
+        let entries = if after < bounds.0 { Box::new(std::iter::empty()) } else { entries };
+        let page = stored_history::page(entries, bounds, |changes| within(changes, &span))?;
         Ok(RangePage { keys: span, page })
     }
 }
 
-/// The changes that have come with an arrival, after a revision.
-fn arrived_page(keys: &dyn Keys, arrival: &Arrival, after: u64) -> Result<HistoryPage, NotYet> {
-    let (number, forgotten) = (arrival.number, arrival.forgotten);
-    let (mut page, mut bytes) = (HistoryPage { forgotten, reaches: arrival.at, entries: Vec::new() }, 0);
-    if after < forgotten {
-        return Ok(page);
-    }
-    let ends = [after + 1, u64::MAX].map(|revision| arrived_key(number, revision, 0));
-    for item in keys.walk((Included(&ends[0]), Excluded(&ends[1])), false) {
-        let (key, piece) = item?;
-        let revision = u64::decode(&mut Reserved::parts(key).1).unwrap_or(arrival.at);
-        let is_full = page.entries.len() as u64 >= STRETCH.0 || bytes >= STRETCH.1;
-        match page.entries.last_mut() {
-            Some((of, changes)) if *of == revision => changes.extend_from_slice(piece),
-            Some(_) if is_full => {
-                page.reaches = revision - 1;
-                break;
-            }
-            _ => page.entries.push((revision, piece.to_vec())),
-        }
-        bytes += piece.len() as u64;
-    }
-    Ok(page)
+/// The entries that have come with an arrival, after a revision.
+pub(super) fn arrived_entries<'k>(keys: &'k dyn Keys, arrival: &Arrival, after: u64) -> Entries<'k> {
+    let ends = [after + 1, u64::MAX].map(|revision| arrived_key(arrival.number, revision, 0));
+    let items = keys.walk((Included(&ends[0]), Excluded(&ends[1])), false).map(|item| {
+        item.map(|(key, value)| match <(u64, u64)>::decode(&mut Reserved::parts(key).1) {
+            Some((revision, piece)) if piece != ARRIVED_TAIL => Item::Piece(revision, value),
+            _ => Item::Tail(value),
+        })
+    });
+    stored_history::entries(items, after)
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::stored_history::{self, Entries, Item, add_to_tail};
 use crate::call::changes::{HistoryPage, Written, encode_under};
-use crate::call::{put_sized, take, take_sized};
 use crate::state::reserved::Reserved;
 use crate::state::{Dating, Keys, NotYet, Writes};
 
-/// A stretch ends with this many entries or bytes. A page looks at as much.
-pub(super) const STRETCH: (u64, u64) = (1024, 1 << 20);
+/// A stretch ends with this many entries or bytes.
+const STRETCH: (u64, u64) = (1024, 1 << 20);
 /// The most entries and bytes of all complete stretches.
 const KEPT: (u64, u64) = (65_536, 64 << 20);
 /// The changes of one entry are stored in pieces of this size.
@@ -38,20 +38,10 @@ impl Tail {
     pub(super) fn commit(self, tail: &mut Vec<u8>, revision: u64, changes: &[u8]) {
         match self {
             Tail::Stays => {}
-            Tail::Grows => {
-                tail.extend(revision.to_le_bytes());
-                put_sized(tail, changes);
-            }
+            Tail::Grows => add_to_tail(tail, revision, changes),
             Tail::Ends => tail.clear(),
         }
     }
-}
-
-/// The entries of a tail after a revision.
-fn entries_after(mut tail: &[u8], after: u64) -> impl Iterator<Item = (u64, Vec<u8>)> {
-    let all =
-        std::iter::from_fn(move || Some((u64::from_le_bytes(take(&mut tail)?), take_sized(&mut tail)?)));
-    all.filter(move |(revision, _)| *revision > after).map(|(revision, changes)| (revision, changes.to_vec()))
 }
 
 fn store_pieces(revision: u64, changes: &[u8], writes: &mut Writes) {
@@ -155,33 +145,24 @@ impl History {
         after: u64,
         last: u64,
     ) -> Result<HistoryPage, NotYet> {
-        let mut page = HistoryPage { forgotten: self.forgotten, reaches: last, entries: Vec::new() };
-        if !(self.forgotten..last).contains(&after) {
-            return Ok(page);
-        }
-        let (first, mut bytes) = (Reserved::History.key(after + 1, b""), 0);
-        for item in keys.walk((Included(&first), Excluded(&Reserved::History.end())), false) {
-            let (key, piece) = item?;
-            let ((revision, number), is_full) =
-                (Reserved::parts(key), page.entries.len() as u64 >= STRETCH.0 || bytes >= STRETCH.1);
-            match page.entries.last_mut() {
-                Some((of, changes)) if *of == revision => changes.extend_from_slice(piece),
-                Some((of, _)) if is_full => {
-                    page.reaches = if number == TAIL { *of } else { revision - 1 };
-                    break;
-                }
-                _ if number == TAIL => page.entries.extend(entries_after(piece, after)),
-                _ => page.entries.push((revision, piece.to_vec())),
-            }
-            bytes += piece.len() as u64;
-        }
-        if page.reaches == last {
-            page.entries.extend(entries_after(tail, after));
-        }
-        page.entries.retain_mut(|(_, changes)| {
-            *changes = encode_under(prefix, Written::decode_all(changes));
-            !changes.is_empty()
+        let entries: Entries<'_> = match (self.forgotten..last).contains(&after) {
+            true => History::entries(keys, tail, after),
+            false => Box::new(std::iter::empty()),
+        };
+        stored_history::page(entries, (self.forgotten, last), |changes| {
+            encode_under(prefix, Written::decode_all(changes))
+        })
+    }
+
+    /// Its entries after a revision.
+    pub(super) fn entries<'k>(keys: &'k dyn Keys, tail: &'k [u8], after: u64) -> Entries<'k> {
+        let ends = [Reserved::History.key(after.saturating_add(1), b""), Reserved::History.end()];
+        let stored = keys.walk((Included(&ends[0]), Excluded(&ends[1])), false).map(|item| {
+            item.map(|(key, value)| match Reserved::parts(key) {
+                (_, TAIL) => Item::Tail(value),
+                (revision, _) => Item::Piece(revision, value),
+            })
         });
-        Ok(page)
+        stored_history::entries(stored.chain([Ok(Item::Tail(tail))]), after)
     }
 }

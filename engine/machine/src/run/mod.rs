@@ -6,16 +6,21 @@
 //! | `ids.rs` | a command with an id is applied once |
 //! | `timers.rs` | the timers that a tick fires |
 //! | `history.rs` | the last changes, for watches that catch up |
+//! | `stored_history.rs` | the form of those in the store |
 //! | `audit.rs` | the running hash of all writes, which replicas compare |
 //! | `growing.rs` | the cutovers and the history of a range of a growing map |
+//! | `departure.rs` | the history that the keys of such a range take along |
 //!
 //! A *tick* is the entry that a leader writes of its own accord. It carries the leader's time, version and hashes.
 
 mod audit;
 #[doc(hidden)]
+pub mod departure;
+#[doc(hidden)]
 pub mod growing;
 mod history;
 mod ids;
+mod stored_history;
 mod timers;
 mod versions;
 

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use machine::call::changes::{RangePage, Written};
+use machine::call::changes::Written;
 use machine::call::token_floor;
 use machine::run::Effect;
-use machine::run::growing::{arrived_key, reply_keys};
-use machine::{Machine, Marks, NotYet, Span};
+use machine::run::departure::{Departure, Item, SLICE_BYTES};
+use machine::run::growing::reply_keys;
+use machine::{Machine, NotYet, Span};
 use net::steps::TransactionId;
 use net::steps::answers::{NEVER, YES};
 
@@ -17,11 +18,8 @@ use crate::moves::steps::Left;
 
 /// With more changed keys than this, those go before the unsent ones, and the move no longer keeps its pace.
 const CHANGED_MAX: usize = 65_536;
-/// The most pages of the history, and the most keys, that one round looks at.
-const PAGES_MAX: usize = 128;
-const KEYS_MAX: usize = 131_072;
-/// The history travels in pieces of this size.
-const PIECE_BYTES: usize = 256 << 10;
+/// A round looks at this many times its bytes in the history, of which only a part may be of its keys.
+const HISTORY_TIMES: usize = 4;
 
 /// One attempt.
 #[derive(Default)]
@@ -35,12 +33,9 @@ pub(super) struct Export {
     /// What has changed outside of those since it was sent.
     cleared: Vec<Span>,
     changed: BTreeSet<Vec<u8>>,
-    /// The history is complete after `forgotten`, and read up to `seen`.
-    pub(super) forgotten: u64,
-    seen: Marks,
-    /// Its unsent pieces with their keys, and the count of all pieces.
-    pieces: VecDeque<(Vec<u8>, Vec<u8>)>,
-    piece_count: u64,
+    /// How far the history is read, and its unsent items.
+    pub(super) history: Departure,
+    items: VecDeque<Item>,
     /// The last round, with its answer. A read can be repeated.
     round: u64,
     answer: Vec<u8>,
@@ -129,18 +124,18 @@ impl<M: Machine> Ordered<M> {
 
     /// Walks on. True: it has passed all keys.
     fn add_unsent(&self, Export { unsent, answer, .. }: &mut Export, bytes: usize) -> Result<bool, NotYet> {
-        let mut count = 0;
         while let Some(span) = unsent.last_mut() {
             let rest = span.clone();
             for item in
                 (!rest.is_empty()).then(|| self.store.0.range(rest.ends(), false)).into_iter().flatten()
             {
-                if answer.len() >= bytes || count >= KEYS_MAX {
+                if answer.len() >= bytes {
                     return Ok(false);
                 }
                 let (key, stored) = item?;
                 Written::Key(key, Some(stored)).encode(answer);
-                (span.start, count) = ([key, &[0]].concat(), count + 1);
+                span.start.clear();
+                span.start.extend(key.iter().chain(&[0]));
                 machine::Keys::count_step(&self.store);
             }
             unsent.pop();
@@ -148,41 +143,22 @@ impl<M: Machine> Ordered<M> {
         Ok(true)
     }
 
-    /// Sends the next pieces of the history. True: it has sent all.
+    /// Sends the next items of the history. True: it has sent all.
     fn add_history(&self, export: &mut Export, bytes: usize) -> Result<bool, NotYet> {
-        let revision = *self.runner.revisions().end();
-        for _ in 0..PAGES_MAX {
+        let mut slices = 0..(HISTORY_TIMES * bytes).div_ceil(SLICE_BYTES);
+        loop {
             while export.answer.len() < bytes
-                && let Some((key, piece)) = export.pieces.pop_front()
+                && let Some((key, value)) = export.items.pop_front()
             {
-                Written::Key(&key, Some(&[&[VALUE], &piece[..]].concat())).encode(&mut export.answer);
+                Written::Key(&key, Some(&[&[VALUE], &value[..]].concat())).encode(&mut export.answer);
             }
-            let unseen = export.watched.iter().find(|span| export.seen.lowest_in(span) < revision);
-            let Some(span) = unseen.filter(|_| export.pieces.is_empty()) else {
-                return Ok(export.pieces.is_empty());
-            };
-            let RangePage { keys, page } = self.runner.history_of(self.keys(), span, &export.seen)?;
-            if export.seen.lowest_in(&keys) < page.forgotten {
-                export.forgotten = export.forgotten.max(page.forgotten);
-                export.seen.raise(&keys, page.forgotten);
-                continue;
+            let is_read = export.history.reaches >= *self.runner.revisions().end();
+            if is_read || !export.items.is_empty() || slices.next().is_none() {
+                return Ok(is_read && export.items.is_empty());
             }
-            for (revision, changes) in
-                page.entries.iter().filter(|_| !runtime::mutant!("growing.history_stays"))
-            {
-                for piece in
-                    machine::call::changes::unseen(changes, *revision, &export.seen).chunks(PIECE_BYTES)
-                {
-                    export.piece_count += 1;
-                    export.pieces.push_back((
-                        arrived_key(export.id.nonce, *revision, export.piece_count),
-                        piece.to_vec(),
-                    ));
-                }
-            }
-            export.seen.raise(&keys, page.reaches);
-            page.entries.iter().for_each(|_| machine::Keys::count_step(&self.store));
+            let items =
+                self.runner.depart(&self.store, (export.id.nonce, &export.watched), &mut export.history)?;
+            export.items.extend(items.into_iter().filter(|_| !runtime::mutant!("growing.history_stays")));
         }
-        Ok(false)
     }
 }

@@ -173,7 +173,7 @@ impl<M: Machine> Ordered<M> {
 
     fn holdings(&self) -> Holdings {
         let (range, mut own) = (self.range.as_deref(), Vec::new());
-        let forgotten = range.and_then(|range| Some(range.export.borrow().as_ref()?.forgotten));
+        let forgotten = range.and_then(|range| Some(range.export.borrow().as_ref()?.history.forgotten));
         let standing = self.runner.standing(forgotten.unwrap_or(u64::MAX));
         Format::Named.encode(&standing, &mut own).expect("numbers and bytes can be written");
         Holdings {
