@@ -81,6 +81,12 @@ impl Version {
         &run[below + run[1..][below..to].partition_point(|open| open.first_key() <= key)]
     }
 
+    /// Whether the filter of a file that is newer than `open` lets a key pass.
+    pub(super) fn has_newer(&self, open: &OpenFile, key: &[u8]) -> bool {
+        let files = (0..self.runs.len()).map(|run| self.file_of(run, key));
+        files.take_while(|other| !std::ptr::eq(&***other, open)).any(|newer| newer.file.passes_filter(key))
+    }
+
     pub(super) fn search<'a>(&'a self, key: &[u8], reader: Reader<'a>) -> Result<Found<'a>, Miss> {
         let Some(oldest) = self.runs.len().checked_sub(1) else { return Ok(None) };
         let upper = if runtime::mutant!("store.reads_oldest_file") { 0 } else { oldest };

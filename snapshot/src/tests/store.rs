@@ -171,12 +171,35 @@ fn a_large_range_is_deleted_unread_and_its_room_comes_back() {
     assert_eq!((group.serve(count).0, group.store.range_tombstones()), (200, &Default::default()));
 }
 
+fn bytes_from(store: &Store, start: &[u8]) -> u64 {
+    store.landmarks((start, None)).iter().map(|(_, bytes)| bytes).sum()
+}
+
+#[test]
+fn overwrites_leave_the_size_of_a_span_as_it_is_and_deletions_lower_it() {
+    let (mut group, mut rng) = (Group::new(0, 64 << 20), fastrand::Rng::with_seed(1));
+    let size = |group: &Group| {
+        group.serve(|store| store.get(b"\xff").map(drop));
+        bytes_from(&group.store, b"")
+    };
+    for round in 0..5 {
+        for number in (0..8000).filter(|_| round == 0 || rng.bool()) {
+            group.store.put(&key(number), (&[1; 1000], b""), |_| ());
+        }
+        assert!((7_300_000..8_900_000).contains(&size(&group)), "{} in round {round}", size(&group));
+        group.flush();
+        group.maintain(1000);
+    }
+    (0..6000).for_each(|number| group.store.delete(&key(number)));
+    assert!((1_700_000..2_400_000).contains(&size(&group)), "{}", size(&group));
+}
+
 #[test]
 fn landmarks_divide_the_keys_of_files_and_memory_by_size() {
     let mut group = Group::new(0, 64 << 20);
     let middle = |store: &Store, start: &[u8]| {
         let all = store.landmarks((start, None));
-        let mut rest = all.iter().map(|(_, bytes)| bytes).sum::<u64>() / 2;
+        let mut rest = bytes_from(store, start) / 2;
         let found = all.iter().find(|(_, bytes)| rest.checked_sub(*bytes).map(|left| rest = left).is_none());
         found.expect("some keys").0.to_vec()
     };
@@ -189,7 +212,7 @@ fn landmarks_divide_the_keys_of_files_and_memory_by_size() {
         }
     }
     group.serve(|store| store.get(&key(0)).map(drop));
-    assert!((3_500_000..4_700_000).contains(&group.store.bytes_within((&key(4000), None))));
+    assert!((3_500_000..4_700_000).contains(&bytes_from(&group.store, &key(4000))));
     assert!((key(3500)..key(4700)).contains(&middle(&group.store, b"")));
     assert!((key(5500)..key(6600)).contains(&middle(&group.store, &key(4000))));
 }

@@ -21,7 +21,18 @@ const FALLING_ONE_IN: usize = 8;
 /// The samples in a report. A prime number keeps them even when the report leaves some out.
 const REPORTED: u16 = 17;
 
-/// The use of a group's keys.
+/// The size of a range is estimated anew at one in this many looks.
+const SIZED_EACH: u8 = 10;
+
+/// The size of a range, without its history.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Size {
+    pub(super) bytes: u64,
+    /// Some key divides it.
+    pub(super) has_boundary: bool,
+}
+
+/// The use of a group's keys, and their size.
 #[derive(Default)]
 pub(super) struct Samples {
     /// The balancer has asked for them.
@@ -31,6 +42,8 @@ pub(super) struct Samples {
     reported: Cell<u64>,
     /// The program's keys, the newest last.
     keys: RefCell<VecDeque<Vec<u8>>>,
+    /// The last estimate of the size, and for how many further looks it stands.
+    size: Cell<(Size, u8)>,
 }
 
 impl Samples {
@@ -46,9 +59,10 @@ impl Samples {
         }
     }
 
-    /// Drops the keys, as the range has changed.
+    /// Drops the keys and the size, as the range has changed.
     pub(super) fn forget(&mut self) {
         self.keys.get_mut().clear();
+        self.size.take();
     }
 
     /// The work since the last call, as if the group had all slots. Work that no boundary divides falls on the last one.
@@ -123,25 +137,34 @@ impl<M: Machine> Ordered<M> {
         self.runner.growth().map_or(Span::ALL, |growth| growth.keys.clone())
     }
 
-    /// About how many bytes those take, without their history.
-    pub(super) fn own_bytes(&self) -> u64 {
+    /// Some of those, ascending, each with the bytes that it stands for.
+    fn with_landmarks<R>(&self, look: impl FnOnce(&[(&[u8], u64)]) -> R) -> R {
         let spans = Runner::<M>::watched_spans(&self.own_keys());
-        spans.iter().map(|span| self.store.0.bytes_within((&span.start, span.end.as_deref()))).sum()
+        let all = spans.iter().flat_map(|span| self.store.0.landmarks((&span.start, span.end.as_deref())));
+        look(&Vec::from_iter(all.filter_map(|(key, bytes)| Some((key.strip_prefix(M::WATCHED?)?, bytes)))))
+    }
+
+    /// Its size, as last estimated.
+    pub(super) fn size(&self) -> Size {
+        let estimate = |keys: &[(&[u8], u64)]| Size {
+            bytes: keys.iter().map(|(_, bytes)| bytes).sum(),
+            has_boundary: key_at(keys, 0).is_some(),
+        };
+        self.samples.size.update(|(size, left)| match left.checked_sub(1) {
+            Some(left) => (size, left),
+            None => (self.with_landmarks(estimate), SIZED_EACH - 1),
+        });
+        self.samples.size.get().0
     }
 
     /// The program's key before which a share of the range lies.
     pub(super) fn boundary(&self, measure: Measure, share: u16) -> Option<Vec<u8>> {
+        if measure == Measure::Size {
+            return self.with_landmarks(|keys| key_at(keys, share));
+        }
         let (own, samples) = (self.own_keys(), self.samples.keys.borrow());
-        let (prefix, spans) = (M::WATCHED?, Runner::<M>::watched_spans(&own));
-        let mut keys: Vec<(&[u8], u64)> = match measure {
-            Measure::Work => samples.iter().map(|key| (&key[..], 1)).collect(),
-            Measure::Size => {
-                let all =
-                    spans.iter().flat_map(|span| self.store.0.landmarks((&span.start, span.end.as_deref())));
-                all.filter_map(|(key, bytes)| Some((key.strip_prefix(prefix)?, bytes))).collect()
-            }
-        };
-        keys.retain(|(key, _)| own.contains(key));
+        let mut keys =
+            Vec::from_iter(samples.iter().filter(|key| own.contains(key)).map(|key| (&key[..], 1)));
         keys.sort_unstable();
         key_at(&keys, share)
     }

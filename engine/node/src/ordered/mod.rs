@@ -31,7 +31,6 @@ use crate::app::{
     Addressee, Ahead, App, Conditions, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass,
     Ran, ReadSnapshots, SharedVersions, Status, Stored, Verdict, traffic::Traffic,
 };
-use crate::moves::steps::Measure;
 use crate::transactions::{Ledger, Participant};
 
 /// The byte in front of each undated value in the store, and of a head that has only the time.
@@ -409,11 +408,11 @@ impl<M: Machine> App for Ordered<M> {
     }
 
     fn range_bytes(&self) -> u64 {
-        self.own_bytes()
+        self.size().bytes
     }
 
     fn has_boundary(&self) -> bool {
-        self.boundary(Measure::Size, 0).is_some()
+        self.size().has_boundary
     }
 
     fn tune(&mut self, conditions: &Conditions<'_>) {

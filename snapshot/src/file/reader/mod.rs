@@ -150,6 +150,14 @@ impl<B: Deref<Target = [u8]>> SortedFile<B> {
         self.find(key, index.candidates(key).filter(may_hold), reader)
     }
 
+    /// Whether its filters let a key pass. False while they are not resident.
+    pub(crate) fn passes_filter(&self, key: &[u8]) -> bool {
+        let (Ok(index), Some(filters)) = (self.index_by(Access::Resident), self.filters()) else {
+            return false;
+        };
+        index.candidates(key).any(|number| index.may_hold(filters, number, key_hash(key)))
+    }
+
     fn find<'a>(
         &'a self,
         key: &[u8],
