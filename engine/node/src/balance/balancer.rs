@@ -2,7 +2,7 @@
 //!
 //! A busy map splits in *waves*: all of its splits that are due follow each other under one trial. One split of several busy ranges
 //! gains nothing, as the others still hold the programs back. Unless the first reports after a wave show a loss, the next one begins
-//! at once. A trial that fails undoes the first split of its wave.
+//! at once. A trial that fails undoes its wave, or after a change of leaders the first split of that.
 //!
 //! A new leader of group 0 begins with no reports, which only delays its commands. What must outlive a leader is a
 //! [setting of the members](crate::members::Trial).
@@ -126,6 +126,10 @@ pub(crate) struct Balancer {
     tried: BTreeMap<GroupId, Tried>,
     /// The splits of the present wave that are still to come, each with the slots that its group had.
     wave: VecDeque<(Finding, Range<u16>)>,
+    /// The groups that it has ordered to split after its first, each with the slots that it had.
+    ordered: Vec<(GroupId, Range<u16>)>,
+    /// The same for a wave that has failed.
+    undoing: Vec<(GroupId, Range<u16>)>,
     pub(crate) findings: Vec<Lasting>,
     pub(crate) planner: Planner,
 }
@@ -181,9 +185,11 @@ impl Balancer {
         }
         if matches!(pause, Some(Pause::Members | Pause::Tool)) || !self.is_on(members) {
             self.wave.clear();
+            self.undoing.clear();
         }
         let commands = match pause {
             _ if now < self.rests_until => Vec::new(),
+            None | Some(Pause::Reports(_)) if !self.undoing.is_empty() => self.go_on_undoing(basis),
             Some(Pause::Reports(_) | Pause::Trial) if !self.wave.is_empty() => {
                 self.go_on_with_wave(now, basis)
             }
@@ -219,7 +225,19 @@ impl Balancer {
             basis.members.trial().is_some()
                 && finding.busy_range().is_some_and(|group| basis.table.ranges.slots(group) == *slots)
         });
-        self.wave.pop_front().map_or_else(Vec::new, |(finding, _)| self.carry_out(now, finding, basis))
+        let Some((finding, slots)) = self.wave.pop_front() else { return Vec::new() };
+        self.ordered.extend(finding.busy_range().map(|group| (group, slots)));
+        self.carry_out(now, finding, basis)
+    }
+
+    /// Undoes the next split of a failed wave, if its two groups have just the slots that it has divided.
+    fn go_on_undoing(&mut self, basis: &Basis<'_>) -> Vec<Command> {
+        let ranges = &basis.table.ranges;
+        let halves = |(to, slots): (GroupId, Range<u16>)| {
+            let own = Some(ranges.slots(to)).filter(|own| own.start == slots.start && own.end < slots.end)?;
+            Some([ranges.group(own.end), to]).filter(|[from, _]| ranges.slots(*from).end == slots.end)
+        };
+        self.undoing.pop().and_then(halves).map_or_else(Vec::new, |halves| undo(halves, basis).into())
     }
 
     /// The commands that move replicas and leaders in a placed cluster.
@@ -300,6 +318,7 @@ impl Balancer {
         let finding = self.findings.remove(place).finding;
         let others =
             self.findings.iter().filter(|other| finding.busy_range().is_some() && can_be_done(other));
+        self.ordered.clear();
         self.wave = others
             .filter_map(|other| Some((other.finding, table.ranges.slots(other.finding.busy_range()?))))
             .collect();
@@ -342,10 +361,10 @@ impl Balancer {
 
     /// Ends the trial of a split, and undoes one that has lowered the rate.
     fn judge(
-        &self,
+        &mut self,
         trial: Trial,
         loads: &[(NodeId, Report)],
-        Basis { members, table, founded, .. }: &Basis<'_>,
+        basis @ Basis { members, table, .. }: &Basis<'_>,
     ) -> Vec<Command> {
         let (rate, used) = sums(loads);
         let [to, from] = [trial.at - 1, trial.at].map(|slot| table.ranges.group(slot));
@@ -354,15 +373,20 @@ impl Balancer {
         if from == to || !has_failed || !self.is_on(members) {
             return vec![Trial::end()];
         }
-        runtime::mark!("balance.undone");
-        tracing::info!(
-            before = trial.rate,
-            now = rate,
-            "group {from} merges into group {to} again: its split has lowered the requests a second"
-        );
-        let merge = Command::Table(TableChange::Merge { founded: *founded, from, to });
-        vec![members.note_undone(&table.ranges, [from, to]), merge, Trial::end()]
+        tracing::info!(before = trial.rate, now = rate, "the trial of a split has failed");
+        self.undoing = std::mem::take(&mut self.ordered);
+        undo([from, to], basis).into_iter().chain([Trial::end()]).collect()
     }
+}
+
+/// The commands that undo a split for good.
+fn undo([from, to]: [GroupId; 2], Basis { members, table, founded, .. }: &Basis<'_>) -> [Command; 2] {
+    runtime::mark!("balance.undone");
+    tracing::info!("group {from} merges into group {to} again: its split has lowered the requests a second");
+    [
+        members.note_undone(&table.ranges, [from, to]),
+        Command::Table(TableChange::Merge { founded: *founded, from, to }),
+    ]
 }
 
 /// The requests of all nodes in a second, and the thousandths of a core that their shards use.

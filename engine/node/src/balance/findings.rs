@@ -234,10 +234,13 @@ impl Survey<'_> {
         let held = || self.on_shard(shard, cores).filter(|(group, _)| self.facts.placing.holds(*group, node));
         let (own, (group, _)) = (cores[usize::from(shard)], held().max_by_key(|(_, work)| *work)?);
         let room = |core: &CoreLoad| core.room.min(CoreLoad::WHOLE - core.busy);
-        let is_taken = |other: u16| {
-            targets.iter().any(|(of, target)| *target == other && self.facts.placing.holds(*of, node))
-        };
-        let others = (0..).zip(cores).filter(|(other, _)| *other != shard && !is_taken(*other));
+        let taken = Vec::from_iter(
+            targets.iter().filter(|(of, _)| self.facts.placing.holds(**of, node)).map(|(_, own)| *own),
+        );
+        let is_full =
+            !taken.is_empty() && self.beside(group) + taken.len() >= GROUPS_PER_SHARD_MAX * cores.len();
+        let others =
+            (0..).zip(cores).filter(|(other, _)| *other != shard && !taken.contains(other) && !is_full);
         let roomiest = others.min_by_key(|(_, core)| (std::cmp::Reverse(room(core)), core.busy));
         let has_room = |(_, core): &(u16, &CoreLoad)| {
             100 * u32::from(room(core)) >= ROOM_PERCENT * u32::from(own.used) && 2 * core.busy < own.busy

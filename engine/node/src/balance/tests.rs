@@ -26,6 +26,8 @@ struct Model {
     /// The bytes of all keys, which are spread evenly.
     bytes: u64,
     moves: usize,
+    /// Its cores use all their time, however little they serve.
+    is_saturated: bool,
 }
 
 /// Requests on single keys all over the slots.
@@ -41,7 +43,16 @@ fn node(id: u16, shards: u16) -> Node {
 impl Model {
     fn new(shards: u16, work: Vec<Sample>) -> Model {
         let members = Members { nodes: vec![node(1, shards)], ..Members::default() };
-        Model { members, balancer: Balancer::default(), now: Time(0), shards, work, bytes: 0, moves: 0 }
+        Model {
+            members,
+            balancer: Balancer::default(),
+            now: Time(0),
+            shards,
+            work,
+            bytes: 0,
+            moves: 0,
+            is_saturated: false,
+        }
     }
 
     fn table(&self) -> Table {
@@ -57,7 +68,7 @@ impl Model {
                 (own.map(|sample| u64::from(sample.requests)).sum::<u64>() * 1000 / CAPACITY).min(1000),
             )
             .unwrap();
-            CoreLoad { busy, used: busy, room: 1000 - busy }
+            CoreLoad { busy, used: if self.is_saturated { 1000 } else { busy }, room: 1000 - busy }
         };
         (0..self.shards).map(core).collect()
     }
@@ -145,6 +156,20 @@ fn a_saturated_map_reaches_eight_shards_within_a_minute_and_a_lighter_load_takes
         let used = model.cores().iter().filter(|core| core.busy > 0).count();
         assert_eq!((model.moves + 1, used, model.members.trial()), (ranges, ranges, None));
     }
+}
+
+#[test]
+fn a_wave_that_lowers_the_rate_is_undone_as_a_whole() {
+    let mut model = Model::new(8, Vec::new());
+    model.members.carry_out(1, Command::Table(TableChange::Grow));
+    let mut most = 0;
+    for _ in 0..300 {
+        let groups = model.table().ranges.all().count();
+        (most, model.work) = (most.max(groups), spread([100_000, 200_000, 200_000, 150_000][groups - 1]));
+        model.is_saturated = groups == 4;
+        model.pass(1);
+    }
+    assert_eq!((most, model.table().ranges.groups(), model.moves), (4, 2, 5));
 }
 
 #[test]
