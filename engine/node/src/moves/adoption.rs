@@ -19,7 +19,6 @@ use net::steps::{Claim, Grant};
 use raft::GroupId;
 
 use super::key_ranges::{change_of, standing_of};
-use super::mover::PATIENCE;
 use super::steps::{Holdings, Move};
 use crate::members::{Bounds, Command, TableChange, spans_of};
 use crate::request::Kind;
@@ -39,16 +38,16 @@ pub struct Fitting {
     pub fits: fn(&[u8]) -> bool,
 }
 
-/// Makes one attempt.
+/// Makes one attempt, or more while a group is too slow for its locks.
 pub async fn adopt(link: &Link, stated: &Bounds, fitting: Fitting) {
     link.begin_anew();
-    let result = match attempt(link, stated, fitting).await {
-        Err(Trouble::Slow) => Err(link.wait_without_locks().await),
-        result => result,
-    };
-    if let Err(trouble) = result {
+    while let Err(trouble) = attempt(link, stated, fitting).await {
         tracing::debug!(?trouble, "an attempt to adopt a spread map has failed");
+        let may_go_on = trouble == Trouble::Slow && link.wait_without_locks().await == Trouble::Lost;
         link.begin_anew();
+        if !may_go_on {
+            break;
+        }
     }
     link.sleep(PAUSE).await;
 }
@@ -68,7 +67,7 @@ async fn attempt(link: &Link, stated: &Bounds, fitting: Fitting) -> Result<(), T
 
     let spans = spans_of(stated);
     let round = spans.iter().map(|(group, keys)| (*group, Claim::whole(), pack::of([(fitting.query)(keys)])));
-    for granted in link.lock(round.collect(), false, PATIENCE).await? {
+    for granted in link.lock(round.collect(), false, link.patience()).await? {
         let answer =
             Grant::split(&granted.answer).and_then(|(_, mut loans)| loans.next()).ok_or(MALFORMED)?;
         if !(fitting.fits)(answer) && !runtime::mutant!("growing.adopts_unfit_group") {

@@ -23,13 +23,14 @@ use crate::transactions::{Link, MALFORMED, StepId, Trouble};
 const STEP_PIECES: u64 = 32;
 /// The records of a round on quiet shards. The clients of the target group wait for one round at most.
 const ROUND_BYTES: usize = 64 << 10;
+/// Behind a queue such a round grows to this many times that, since the writers of the source group wait for it.
+const ROUND_TIMES_MAX: u8 = 24;
 /// The time of such a round at the least pace.
 const ROUND_TIME: Duration = Duration::from_millis(8);
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to
 /// [a bound](Cargo::round_bytes_max).
 const CATCHING_ROUNDS: u32 = 24;
-/// How long the step waits for its locks, and how often it asks for them.
-pub(super) const PATIENCE: Duration = Duration::from_millis(200);
+/// How often the step asks for its locks.
 const LOCK_ATTEMPTS: u32 = 16;
 /// How often a step looks whether hidden keys are freed, and the time between two looks.
 const FREEING_LOOKS_MAX: u32 = 50;
@@ -93,7 +94,7 @@ pub(super) enum Copying {
 /// The size of the next round, if the last one has taken `elapsed`. Small rounds would never end a move behind the queue of a busy shard.
 fn round_bytes_after(elapsed: Duration) -> usize {
     let count = u8::try_from(elapsed.as_millis() / ROUND_TIME.as_millis()).unwrap_or(u8::MAX);
-    ROUND_BYTES * usize::from(count.max(1))
+    ROUND_BYTES * usize::from(count.clamp(1, ROUND_TIMES_MAX))
 }
 
 /// Takes the next step of the table's order.
@@ -324,10 +325,12 @@ impl Mover<'_> {
                 )])
                 .await?;
             }
+            let elapsed = self.link.now().saturating_sub(began);
+            tracing::debug!(bytes = records.len(), ?left, ?elapsed, "a round of a move");
             match left {
                 Left::Nothing => break,
                 Left::Unsent if catching == 0 && !is_locked => {
-                    bytes = round_bytes_after(self.link.now().saturating_sub(began)).min(bytes_max);
+                    bytes = round_bytes_after(elapsed).min(bytes_max);
                     self.keep_pace(records.len()).await
                 }
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
@@ -357,7 +360,7 @@ impl Mover<'_> {
             let round = self.groups().map(|group| (group, Claim::whole(), Vec::new()));
             self.link.begin_anew();
             self.link.ranges.replace(self.table.ranges.clone());
-            let trouble = match self.link.lock(round.into(), false, PATIENCE).await {
+            let trouble = match self.link.lock(round.into(), false, self.link.patience()).await {
                 Ok(_) => return Ok(()),
                 Err(Trouble::Slow) => self.link.wait_without_locks().await,
                 Err(trouble) => trouble,

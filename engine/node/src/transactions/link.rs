@@ -15,6 +15,9 @@ use runtime::SocketId;
 use super::coordinator::Coordinator;
 use crate::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
 
+/// The bounds of [`Link::patience`].
+const PATIENCE: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
 
@@ -107,6 +110,9 @@ pub struct Link {
     renewed_at: Cell<Time>,
     /// The groups at which this attempt has failed, or has waited too long for a lock.
     pub hindering: RefCell<Vec<GroupId>>,
+    /// When its last round of Locks began, and the longest such round that was granted too late.
+    locked_at: Cell<Time>,
+    slowest: Cell<Duration>,
     /// An entry of this attempt may be in a log.
     has_written: Cell<bool>,
     /// From its Commits on: its only connection, if that may not want to hear of its own changes.
@@ -137,6 +143,8 @@ impl Link {
             grants: RefCell::default(),
             renewed_at: coordinator.now.clone(),
             hindering: RefCell::default(),
+            locked_at: Cell::default(),
+            slowest: Cell::default(),
             has_written: Cell::new(false),
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
@@ -296,6 +304,7 @@ impl Link {
         patience: Duration,
     ) -> Result<Vec<Granted>, Trouble> {
         let (mut asked, mut until) = (Vec::new(), Time::NEVER);
+        self.locked_at.set(self.now());
         for (group, claim, needs) in round {
             let grant = self.grant(group);
             if grant == 0 || !claim.is_empty() {
@@ -310,6 +319,13 @@ impl Link {
         Ok(answers
             .map(|((group, answer), (_, needs))| Granted { group, needs, answer: answer.unwrap_or_default() })
             .collect())
+    }
+
+    /// How long to wait for the next locks while others are held. It grows after a slow round, since a group with a longer queue
+    /// could never be locked beside another.
+    pub fn patience(&self) -> Duration {
+        runtime::mutant!("locks.patience_stays" => self.slowest.take());
+        (2 * self.slowest.get()).clamp(PATIENCE[0], PATIENCE[1])
     }
 
     /// Gives the grants back, and so proves that all have held until now.
@@ -335,7 +351,11 @@ impl Link {
                 .into_keys()
                 .for_each(|group| self.tell(group, StepAction::Release { grant: 0 }));
             if self.wait(self.now() + Duration::from_millis(1), |answer| answer.is_err()).await {
-                return self.consent().await.err().unwrap_or(Trouble::Lost);
+                if let Err(trouble) = self.consent().await {
+                    return trouble;
+                }
+                self.slowest.update(|slowest| slowest.max(self.now().saturating_sub(self.locked_at.get())));
+                return Trouble::Lost;
             }
         }
     }

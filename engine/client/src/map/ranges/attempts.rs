@@ -27,8 +27,6 @@ use super::routes::{Held, Route, Routes};
 use crate::map::command::{Checked, Clause, Commit, Priority, Reads, Refusal};
 use crate::map::machine::{Found, MapMachine, Question, spans_of};
 
-/// A transaction gives its locks back while another range keeps it waiting for longer than this.
-const PATIENCE: Duration = Duration::from_millis(200);
 /// The pause after a range has not served, unless the ranges change.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -148,7 +146,7 @@ impl Attempts {
             let check = query(&Question::Check(Box::new(part.check.clone()), self.context.wall_ms.get()));
             (route.group(), claim, pack::of([check].into_iter().chain(own)))
         });
-        self.link.lock(round.collect(), is_shared, PATIENCE).await
+        self.link.lock(round.collect(), is_shared, self.link.patience()).await
     }
 
     /// Applies a command in all of its ranges or in none, and answers as one range would.
