@@ -1316,6 +1316,11 @@ fn a_spread_map_becomes_a_growing_map() {
 }
 
 #[test]
+fn slow_ranges_of_a_growing_map_are_locked() {
+    on_many_seeds(growing::slow_ranges_are_locked);
+}
+
+#[test]
 fn writes_to_a_growing_map_keep_their_order() {
     on_many_seeds(growing::writes_keep_their_order);
 }

@@ -10,7 +10,7 @@ use client::link::tasks::Tasks;
 use client::link::{AwaitedSnapshot, Link, Sending, Way};
 use client::map::{MapMachine, Router};
 use machine::call::completion::Completion;
-use machine::call::reading::{Hold, LocalSnapshot};
+use machine::call::reading::{Hold, LocalSnapshot, Offered};
 use machine::call::{CallAnswer, Fallback};
 use machine::{FormatError, Machine};
 use net::ranges::RangeVersion;
@@ -110,11 +110,11 @@ impl Link for NodeLink {
         hub(&self.directory, group).unwrap_or_default().subscribe(prefix)
     }
 
-    fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
+    fn demand_snapshot(&self, group: GroupId, offered: Offered) -> Option<AwaitedSnapshot> {
         let directory = &self.directory;
         // The table is asked last, so a range that retires meanwhile still ends the wait.
         let is_here = |_: &_| applies(directory, group) && directory.table().has(group);
-        let demand = directory.machine.snapshots(group).filter(is_here)?.demand();
+        let demand = directory.machine.snapshots(group).filter(is_here)?.demand(offered);
         let directory = Arc::clone(directory);
         Some(Box::new(move |revision| {
             let wake = || directory.shard(directory.placement.shard_of(group)).calls.wake();

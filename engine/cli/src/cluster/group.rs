@@ -340,7 +340,7 @@ pub(crate) fn await_rest(targets: &[SocketAddr]) -> Result<Layout, Failure> {
     let mut is_told = false;
     loop {
         let layout = repeated(|| status::layout(targets))?;
-        let Some(slot_move) = layout.table.slot_move else { return Ok(layout) };
+        let Some(slot_move) = layout.table.move_text() else { return Ok(layout) };
         if !std::mem::replace(&mut is_told, true) {
             eprintln!("ringraft: waiting for the end of a move: {slot_move}");
         }

@@ -12,6 +12,7 @@ pub(crate) use handle::no_answer;
 use std::sync::Arc;
 
 use machine::call::completion::Completion;
+use machine::call::reading::Offered;
 use machine::call::{CallAnswer, Outcome};
 use raft::GroupId;
 
@@ -147,7 +148,7 @@ impl Group {
     }
 
     pub(crate) fn demand_snapshot(&self) -> Option<AwaitedSnapshot> {
-        self.link_to_replicas()?.demand_snapshot(self.id)
+        self.link_to_replicas()?.demand_snapshot(self.id, Offered::Latest)
     }
 
     /// Its link, if snapshots may be read from the replicas in this process.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use machine::Key;
 use machine::call::completion::Completion;
-use machine::call::reading::{Hold, LocalSnapshot};
+use machine::call::reading::{Hold, LocalSnapshot, Offered};
 use machine::call::{CallAnswer, Fallback};
 use raft::GroupId;
 
@@ -81,7 +81,7 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
     fn subscribe(&self, group: GroupId, prefix: &[u8]) -> Subscription;
 
     /// Announces that a snapshot of a group will be taken. `None`: this process has no replica of it.
-    fn demand_snapshot(&self, _group: GroupId) -> Option<AwaitedSnapshot> {
+    fn demand_snapshot(&self, _group: GroupId, _offered: Offered) -> Option<AwaitedSnapshot> {
         None
     }
 
@@ -114,6 +114,9 @@ pub trait Link: std::any::Any + Send + Sync + RefUnwindSafe {
     fn doubt_in(&self, _answer: &[u8]) -> Option<Doubt> {
         None
     }
+
+    /// Ends a doubt whose command is not sent again.
+    fn give_up(&self, _doubt: Doubt) {}
 
     /// How often another cluster has answered in place of the one before, as after a restore.
     fn epoch(&self) -> u32 {

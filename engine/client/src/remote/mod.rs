@@ -210,6 +210,10 @@ impl Link for Remote {
         Doubt::decode(answer)
     }
 
+    fn give_up(&self, doubt: Doubt) {
+        lock(&self.0.session).give_up(doubt);
+    }
+
     fn epoch(&self) -> u32 {
         lock(&self.0.session).epoch
     }

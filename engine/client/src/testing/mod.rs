@@ -224,7 +224,11 @@ impl<M: Machine + Send> Link for TestLink<M> {
         self.hub.subscribe(prefix)
     }
 
-    fn demand_snapshot(&self, _group: GroupId) -> Option<AwaitedSnapshot> {
+    fn demand_snapshot(
+        &self,
+        _group: GroupId,
+        _offered: machine::call::reading::Offered,
+    ) -> Option<AwaitedSnapshot> {
         let replica = lock(&self.replica);
         let now: LocalSnapshot = (*replica.runner.revisions().end(), replica.keys.clone());
         Some(Box::new(move |_| {

@@ -207,3 +207,12 @@ pub enum SnapshotQuery {
     /// The value is `()`.
     Close(Hold),
 }
+
+/// Which of the snapshots that a replica offers a caller can use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offered {
+    /// The newest.
+    Latest,
+    /// Each, since it needs that of a revision which it does not know yet.
+    Each,
+}

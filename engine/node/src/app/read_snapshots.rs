@@ -2,7 +2,7 @@
 //!
 //! A caller in this process gets the snapshot itself. For any other caller the leader *holds* it, and answers its reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -11,8 +11,11 @@ use std::time::Duration;
 use crossbeam_utils::sync::ShardedLock;
 use machine::Ends;
 use machine::call::completion::{Completer, Completion, completion};
-use machine::call::reading::{Course, Disk, Hold, LocalSnapshot, RangeState, Readable, Unread, Visit};
+use machine::call::reading::{
+    Course, Disk, Hold, LocalSnapshot, Offered, RangeState, Readable, Unread, Visit,
+};
 use raft::Time;
+use smallvec::SmallVec;
 use snapshot::{Footprint, Layers, OnMiss, ReadSnapshot, Store};
 
 /// The most revisions of a group that are open on a node.
@@ -21,6 +24,8 @@ const OPEN_SNAPSHOTS_MAX: usize = 4096;
 const HOLDS_MAX: usize = 65_536;
 /// It lets one go that was not read for this long, since its process may have ended.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most offers that are kept for the callers which [need each](Offered::Each).
+const KEPT_OFFERS_MAX: usize = 64;
 /// A caller turns to the leader if the replica has not reached its revision after this time.
 const LAG_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -97,8 +102,10 @@ pub struct ReadSnapshots {
 
 #[derive(Default)]
 struct Callers {
-    /// The newest snapshot, while there is demand.
-    latest: Option<Arc<Revocable>>,
+    /// The newest snapshots, oldest first, while there is demand.
+    offered: VecDeque<Arc<Revocable>>,
+    /// The demands that need [each](Offered::Each) of them.
+    keepers: usize,
     /// Each with its revision, and the first review that has seen it.
     waiting: Vec<(u64, Option<Time>, Completer<LocalSnapshot>)>,
     is_closed: bool,
@@ -110,6 +117,8 @@ struct Open {
     now: Time,
     /// Oldest first, each with the time at which it was taken.
     all: Vec<(Weak<Revocable>, Time)>,
+    /// The same for the groups that are retired.
+    inherited: Vec<(Weak<Revocable>, Time)>,
     /// By revision and number, each with the time of its last read.
     holds: BTreeMap<(u64, u64), (Arc<Revocable>, Time)>,
 }
@@ -136,15 +145,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A caller is about to take a snapshot. Meanwhile the replica offers one after each turn, so that it is there with the leader's answer.
-pub struct Demand(Arc<ReadSnapshots>);
+pub struct Demand(Arc<ReadSnapshots>, Offered);
 
 impl Demand {
-    /// A snapshot of this revision or a later one. `wake` has the shard take a turn. There is none if the replica lags or is gone.
+    /// The first offered snapshot of this revision or a later one. `wake` has the shard take a turn. There is none if the replica lags or is gone.
     pub fn at_least(&self, revision: u64, wake: impl FnOnce()) -> Completion<LocalSnapshot> {
         let ((caller, snapshot), mut callers) = (completion::<LocalSnapshot>(), lock(&self.0.callers));
         let revision = if runtime::mutant!("map.snapshot_not_awaited") { 0 } else { revision };
-        match callers.latest.as_ref().filter(|latest| latest.revision >= revision) {
-            Some(latest) => caller.complete((latest.revision, latest.clone())),
+        let older = if self.1 == Offered::Each { 0 } else { callers.offered.len().saturating_sub(1) };
+        match callers.offered.range(older..).find(|offered| offered.revision >= revision) {
+            Some(offered) => caller.complete((offered.revision, offered.clone())),
             None if callers.is_closed => {}
             None => {
                 callers.waiting.push((revision, None, caller));
@@ -161,17 +171,24 @@ impl Demand {
 
 impl Drop for Demand {
     fn drop(&mut self) {
+        if self.1 == Offered::Each {
+            let keepers = &mut lock(&self.0.callers).keepers;
+            *keepers = keepers.saturating_sub(1);
+        }
         if self.0.demands.fetch_sub(1, SeqCst) == 1 {
-            let _dropped_without_the_lock = lock(&self.0.callers).latest.take();
+            let _dropped_without_the_lock = std::mem::take(&mut lock(&self.0.callers).offered);
         }
     }
 }
 
 impl ReadSnapshots {
     /// Announces a caller.
-    pub fn demand(self: &Arc<Self>) -> Demand {
+    pub fn demand(self: &Arc<Self>, offered: Offered) -> Demand {
+        if offered == Offered::Each {
+            lock(&self.callers).keepers += 1;
+        }
         self.demands.fetch_add(1, SeqCst);
-        Demand(Arc::clone(self))
+        Demand(Arc::clone(self), offered)
     }
 
     /// Whether the replica is to be visited in this turn, even if it is idle.
@@ -211,8 +228,11 @@ impl ReadSnapshots {
         let (snapshot, mut callers) = (self.take(store, moment), lock(&self.callers));
         let served = Vec::from_iter(callers.waiting.extract_if(.., |(wanted, ..)| *wanted <= revision));
         self.awaited.store(callers.waiting.iter().map(|(wanted, ..)| wanted + 1).min().unwrap_or(0), SeqCst);
-        let _older =
-            std::mem::replace(&mut callers.latest, self.is_demanded().then(|| Arc::clone(&snapshot)));
+        let Callers { offered, keepers, .. } = &mut *callers;
+        offered.retain(|other| other.revision != revision);
+        let kept = if *keepers > 0 && self.is_demanded() { KEPT_OFFERS_MAX } else { 0 };
+        let _older = SmallVec::<[_; 1]>::from_iter(offered.drain(..offered.len().saturating_sub(kept)));
+        offered.extend(self.is_demanded().then(|| Arc::clone(&snapshot)));
         drop(callers);
         served.into_iter().for_each(|(.., caller)| caller.complete((revision, snapshot.clone())));
     }
@@ -244,7 +264,14 @@ impl ReadSnapshots {
     }
 
     pub(crate) fn is_any_open(&self) -> bool {
-        !lock(&self.open).all.is_empty()
+        let open = lock(&self.open);
+        !open.all.is_empty() || !open.inherited.is_empty()
+    }
+
+    /// Has the open snapshots of a retired group count towards its own bounds.
+    pub(crate) fn inherit(&self, retired: &ReadSnapshots) {
+        let all = std::mem::take(&mut lock(&retired.open).all);
+        lock(&self.open).inherited.extend(all);
     }
 
     /// Ends the waits and holds whose time is up, and revokes the oldest snapshots beyond the bounds. The footprint leaves out the
@@ -256,7 +283,8 @@ impl ReadSnapshots {
         let (mut open, mut found) = (lock(&self.open), Reviewed::default());
         open.now = now;
         open.holds.retain(|_, (_, read_at)| now < *read_at + HOLD_TIMEOUT);
-        for (weak, taken_at) in open.all.iter_mut().rev() {
+        let Open { all, inherited, .. } = &mut *open;
+        for (weak, taken_at) in inherited.iter_mut().chain(&mut *all).rev() {
             let Some(snapshot) = weak.upgrade() else { continue };
             let sums = snapshot.read(|layers| {
                 let footprint = footprint.get_or_insert_with(|| Footprint::beside(layers));
@@ -283,7 +311,9 @@ impl ReadSnapshots {
                 _ => {}
             }
         }
-        open.all.retain(|(snapshot, _)| snapshot.strong_count() > 0);
+        [all, inherited]
+            .into_iter()
+            .for_each(|some| some.retain(|(snapshot, _)| snapshot.strong_count() > 0));
         found
     }
 
@@ -299,6 +329,7 @@ impl ReadSnapshots {
         let open = std::mem::take(&mut *lock(&self.open));
         open.all
             .iter()
+            .chain(&open.inherited)
             .filter_map(|(snapshot, _)| snapshot.upgrade())
             .for_each(|snapshot| _ = snapshot.revoke(Unread::Gone));
     }
@@ -322,6 +353,27 @@ mod tests {
     }
 
     #[test]
+    fn the_snapshots_of_a_retired_group_count_as_those_of_its_heir() {
+        let [heir, retired] = [(); 2].map(|()| ReadSnapshots::default());
+        let old = retired.take(&mut store(3000), at(1));
+        heir.inherit(&retired);
+        assert!(!Arc::ptr_eq(&old, &heir.take(&mut store(1), at(1))));
+        let review =
+            |memory_bytes| heir.review(Time(0), Some(Footprint::default()), Bounds { memory_bytes, ..AMPLE });
+        assert_eq!([u64::MAX, 2500].map(review).map(|found| (found.open, found.revoked)), [(1, 0), (0, 1)]);
+    }
+
+    #[test]
+    fn only_a_caller_that_needs_each_offer_gets_an_older_one() {
+        let snapshots = Arc::new(ReadSnapshots::default());
+        let demands = [Offered::Each, Offered::Latest].map(|offered| snapshots.demand(offered));
+        (1..4).for_each(|revision| snapshots.offer(&mut store(1), at(revision)));
+        assert_eq!(demands.each_ref().map(|own| own.at_least(2, || {}).wait().unwrap().0), [2, 3]);
+        drop(demands);
+        assert_eq!(snapshots.review(Time(0), None, AMPLE).open, 0);
+    }
+
+    #[test]
     fn the_oldest_snapshots_are_revoked_beyond_the_bounds_and_others_outlive_their_store() {
         let (snapshots, mut present) = (ReadSnapshots::default(), store(9000));
         let mut all = Vec::from_iter((1..4).map(|revision| snapshots.take(&mut store(1000), at(revision))));
@@ -342,10 +394,13 @@ mod tests {
     #[test]
     fn a_retired_range_ends_the_waits_and_leaves_its_snapshots_readable() {
         let snapshots = Arc::<ReadSnapshots>::default();
-        let [served, late] = [5, 6].map(|revision| snapshots.demand().at_least(revision, || {}));
+        let [served, late] =
+            [5, 6].map(|revision| snapshots.demand(Offered::Latest).at_least(revision, || {}));
         snapshots.offer(&mut store(1), at(5));
         snapshots.end_offers();
-        assert!(late.wait().is_none() && snapshots.demand().at_least(0, || {}).wait().is_none());
+        assert!(
+            late.wait().is_none() && snapshots.demand(Offered::Latest).at_least(0, || {}).wait().is_none()
+        );
         assert_eq!(served.wait().unwrap().1.get(b"key", Disk::Avoid, &mut |_| {}), Ok(()));
     }
 
@@ -354,7 +409,8 @@ mod tests {
         let snapshots = Arc::<ReadSnapshots>::default();
         let holds = [0, 1].map(|number| Hold { floor: 0, revision: 5, number });
         snapshots.hold(&mut store(1), at(5), holds.into());
-        let [served, late] = [5, 6].map(|revision| snapshots.demand().at_least(revision, || {}));
+        let [served, late] =
+            [5, 6].map(|revision| snapshots.demand(Offered::Latest).at_least(revision, || {}));
         snapshots.offer(&mut store(1), at(5));
         for now in [Time(1), Time(0) + HOLD_TIMEOUT] {
             snapshots.review(now, None, AMPLE);

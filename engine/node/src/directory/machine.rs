@@ -66,9 +66,12 @@ impl MachineFacts {
         self.watched.get(group).store(is_watched, Ordering::Relaxed);
     }
 
-    /// Lets go of what it has for a retired group. Programs can still read the snapshots that they have.
+    /// Lets go of what it has for a retired group. Programs can still read the snapshots that they have, which count as those of group 1.
     pub fn forget(&self, group: GroupId) {
-        self.snapshots.remove(group).iter().for_each(|snapshots| snapshots.end_offers());
+        if let Some(retired) = self.snapshots.remove(group) {
+            retired.end_offers();
+            self.snapshots.get(GroupId(1)).inherit(&retired);
+        }
         self.watched.remove(group);
     }
 

@@ -44,7 +44,7 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
             "BUSY another split, merge or move, or a change of the members, is under way: ask again when it has ended"
         }
         Verdict::NoNeighbours => {
-            "ERR only two groups whose slots follow each other can merge: `ringraft group ls` shows them"
+            "ERR only two groups whose slots or keys follow each other can merge: `ringraft group ls` shows them"
         }
         Verdict::TooManyGroups => {
             "TOOMANY all 65,535 ids of groups have been used: back up, and restore into a new cluster"

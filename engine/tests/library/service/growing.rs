@@ -228,6 +228,47 @@ fn the_snapshot_of_a_range_is_read_in_its_own_process_and_outlives_the_leader() 
 }
 
 #[test]
+fn a_snapshot_of_several_ranges_is_read_from_local_followers() {
+    let mut cluster = growing(3, |node| node);
+    split(cluster.node(1), b"m");
+    let map = cluster.node(1).map().unwrap();
+    let put = |value| map.commit(Batch::new().put("a", value).put("z", value)).wait().unwrap();
+    put("old");
+    let snapshot = map.snapshot().wait().unwrap();
+    put("new");
+    [2, 3].into_iter().for_each(|node| cluster.stop(node).unwrap());
+    assert_eq!(snapshot.get_many(["a", "z"]).wait(), Ok(vec![Some("old".into()); 2]));
+}
+
+#[test]
+fn a_long_history_of_all_sizes_comes_whole_through_splits_and_merges() {
+    let cluster = growing(1, |node| node);
+    let (engine, mut random) = (cluster.node(1), fastrand::Rng::with_seed(1));
+    let (map, mut written) = (engine.map().unwrap(), std::collections::BTreeMap::<_, Vec<_>>::new());
+    let cursor = map.snapshot().wait().unwrap().cursor();
+    for step in [Ok("m"), Ok("f"), Ok("t"), Err(2), Ok("c"), Err(3), Err(1), Ok("p"), Err(1)] {
+        let puts = (0..300_u16).map(|number| {
+            let (key, bytes) =
+                (vec![random.u8(b'a'..=b'z')], if number == 150 { 300_000 } else { random.usize(..900) });
+            written.entry(key.clone()).or_default().push(bytes);
+            map.put(key, vec![0; bytes])
+        });
+        Vec::from_iter(puts).into_iter().for_each(|put| put.wait().unwrap());
+        step.map_or_else(|place| merge(engine, place), |key| split(engine, key.as_bytes()));
+    }
+    let (mut updates, mut seen) =
+        (map.watch_from("", &cursor), std::collections::BTreeMap::<_, Vec<_>>::new());
+    map.put("zz", "").wait().unwrap();
+    written.insert("zz".into(), vec![0]);
+    while seen.values().map(Vec::len).sum::<usize>() < written.values().map(Vec::len).sum() {
+        for (key, value) in wait(updates.recv()).unwrap().changes {
+            seen.entry(key).or_default().push(value.unwrap().len());
+        }
+    }
+    assert_eq!(seen, written);
+}
+
+#[test]
 fn the_changes_of_a_watch_come_from_all_ranges() {
     let cluster = growing(1, |node| node);
     let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());

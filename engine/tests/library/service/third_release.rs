@@ -5,8 +5,11 @@ mod stock;
 
 use std::collections::BTreeMap;
 
+use client::wire::{Packet, PacketKind};
+use machine::call::Outcome;
 use ringraft::map::LOCKS;
-use ringraft::{Level, Map, wait};
+use ringraft::{Engine, Level, LocalCluster, Map, wait};
+use testkit::client::Value;
 
 use super::versions::{released, upgrade};
 use super::{PATIENCE, addresses, assert_says, make_leader, node, until};
@@ -73,4 +76,42 @@ fn a_released_machine_of_version_2_replays_each_entry_by_its_version_and_keeps_i
         }
         upgrade(&nodes);
     }
+}
+
+/// What the client of release 0.3.0 sends for `get("z")`, `get_with_revision("z")`, `page(.., 9)`, `revision()` and `put("z", "of 0.3.0")`.
+const CLIENT_CALLS: [(PacketKind, &[u8]); 5] = [
+    (PacketKind::Read, b"\x04\xb1\xef\xa2\xdf\xfc\xf9\x03Get\xfa\x01z\xfd"),
+    (PacketKind::Read, b"\x04\xb1\xef\xa2\xdf\xfc\xf9\x05Dated\xfa\x01z\xfd"),
+    (PacketKind::Read, b"\x04\xb1\xef\xa2\xdf\xfc\xf9\x04Page\xfb\xf9\tUnbounded\xf9\tUnbounded\xf4\t\xfd\xfd"),
+    (PacketKind::Read, b"\x06\xb1\xef\xa2\xdf\xff\xff\xff\xff\xff\xff\xff\xff"),
+    (
+        PacketKind::Write,
+        b"\x03\0\0\0\0\0\0\0\0\0\0\0\0\xb1\xef\xa2\xdf\x14\xfb\xfb\xfd\xfb\xfb\xfa\x01z\xfa\x08of 0.3.0\xfd\xfd\xfb\xfd\xfd\
+        \x8e\x0f\xa2\xef\xed\xf6QI\xa3\xb1\xa7(\xfc\xa5\xea\x18\x01\0\0\0\x07\0\0\0\0\0\0\0",
+    ),
+];
+
+/// Makes those calls at group 1, and returns their outcomes.
+fn outcomes_of_old_client(engine: &Engine) -> [Outcome; 5] {
+    let mut client = testkit::client::Client::connect(engine.client_address().unwrap(), PATIENCE).unwrap();
+    let mut ask = |kind: PacketKind, number: u64, body: &[u8]| {
+        let packet = [&[kind as u8][..], &[0; 8], &number.to_le_bytes(), body].concat();
+        let Value::Bulk(answer) = client.call(&[b"MACHINE", &packet]).unwrap() else {
+            panic!("it is no packet")
+        };
+        Packet::decode(&answer).unwrap().number
+    };
+    ask(PacketKind::Greet, 0, b"");
+    CLIENT_CALLS.map(|(kind, body)| Outcome::from_wire(ask(kind, 1, body).try_into().unwrap()))
+}
+
+#[test]
+fn its_client_is_served_until_the_map_splits_and_is_refused_from_then_on() {
+    let cluster = LocalCluster::new(1, |node| node.deadline(PATIENCE), Map::machine).unwrap();
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    wait(engine.grow_map()).unwrap();
+    assert_eq!(outcomes_of_old_client(engine), [Outcome::Done; 5]);
+    assert_eq!(map.get("z").wait(), Ok(Some("of 0.3.0".into())));
+    super::growing::split(engine, b"m");
+    assert_eq!(outcomes_of_old_client(engine), [Outcome::Outdated; 5]);
 }

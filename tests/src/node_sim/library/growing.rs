@@ -7,7 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use ringraft::map::MapMachine;
 use ringraft::simulation::{Command, PlacingChange, ReplicaMove, TableChange, Tasks};
-use ringraft::{Batch, Cursor, GroupId, Map, MapError, Table};
+use ringraft::{Batch, Cursor, GroupId, Map, MapError, Reader, Table};
 
 use super::{NODES, Program, Programs, locks, map_transactions, program};
 use crate::checkers::serial;
@@ -277,6 +277,23 @@ impl Counter {
         );
     }
 
+    /// Reads both rows of some machine, in a snapshot or in each run of a closure. They must be of one moment.
+    async fn compare_rows(&self, random: &mut Rng) -> Result<(), MapError> {
+        let (machine, first) = (random.u8(..3), random.u8(..2));
+        let compare = async |reader: &Reader| {
+            let mut rows = [0; 2];
+            for side in [first, 1 - first] {
+                rows[usize::from(side)] = reader.table(COUNTS).get(&(side, machine)).await?.unwrap_or(0);
+            }
+            require!(rows[1] == rows[0] / 2, CHECK, "machine {machine} has the rows {rows:?} at one moment");
+            Ok(())
+        };
+        match random.u8(..4) {
+            0 => compare(&*self.map.snapshot().await?).await,
+            _ => self.map.transact(async |tx| compare(tx).await).await,
+        }
+    }
+
     /// Sees each count once, in its order. It pauses, and goes on from its stored cursor.
     async fn watch(self, mut random: Rng) -> Result<(), MapError> {
         let own = usize::from(self.machine);
@@ -415,13 +432,20 @@ fn end_counts_and_leases(mut programs: Programs, counter: &Counter) {
     end(programs);
 }
 
-/// Programs await no answer before their next write. None fails, and those of one key keep their order.
+/// Programs await no answer before their next write. None fails, those of one key keep their order, and readers see whole batches.
 pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
     let mut programs = growing(&mut random, trace, count_boundaries());
     let first = begin_counts(&mut programs);
     for machine in 0..NODES {
         let counter = Counter::of(&mut programs, machine, &first.observed);
         counter.begin_watch(counter.clone().watch(random.fork()));
+        let (reader, mut own) = (counter.clone(), random.fork());
+        counter.tasks.spawn(async move {
+            while !reader.observed().is_over {
+                let _tried_again = reader.compare_rows(&mut own).await;
+                reader.pause(own.u64(1..40)).await;
+            }
+        });
         counter.tasks.clone().spawn(async move {
             for round in (0..).take_while(|_| !counter.observed().is_over) {
                 let mut answers = Vec::new();
@@ -439,5 +463,35 @@ pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
     }
     programs.pass(12_000_000);
     await_watchers(&mut programs, &first);
+    end(programs);
+}
+
+/// All logs take 0.4 s for a write, so a lock waits longer than the first patience. The map splits, and gives a snapshot.
+pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
+    let mut programs = growing(&mut random, trace, count_boundaries());
+    let counter = Counter::of(&mut programs, 0, &Arc::default());
+    let (writer, reader) = (counter.clone(), counter.clone());
+    counter.tasks.spawn(async move {
+        while !writer.observed().is_over {
+            count_boundaries().into_iter().for_each(|key| drop(writer.map.put(key, "")));
+            writer.pause(20).await;
+        }
+    });
+    let mut is_read = false;
+    let is_over = (0..150).any(|_| {
+        (0..programs.script.world.machines.len())
+            .for_each(|machine| programs.script.slow_log(machine, 395_000));
+        programs.pass(400_000);
+        let has_split = programs.script.world.table().is_some_and(|table| table.key_ranges().count() > 1);
+        if has_split && !std::mem::replace(&mut is_read, true) {
+            let reader = reader.clone();
+            counter.tasks.spawn(async move {
+                while reader.map.snapshot().await.is_err() {}
+                reader.observed().is_over = true;
+            });
+        }
+        counter.observed().is_over
+    });
+    require!(is_over, CHECK, "no snapshot is taken; the map has split: {is_read}");
     end(programs);
 }

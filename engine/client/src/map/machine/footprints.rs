@@ -35,6 +35,9 @@ pub(super) fn of_query(question: &Question) -> Footprint {
     let span = match question {
         Question::Get(key) | Question::Dated(key) => Some(Span::of_key(key)),
         Question::Page(from, to, ..) => Some(span_of(&(Bound::as_ref(from), to.as_ref()))),
+        Question::Check(commit, _) if !machine::mutant!("growing.check_passes_locks") => {
+            return of_command(commit);
+        }
         _ => None,
     };
     let spans = Vec::from_iter(span.filter(|_| !machine::mutant!("growing.read_passes_locks")));

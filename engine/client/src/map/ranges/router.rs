@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use machine::call::completion::{Completer, Completion, completion};
-use machine::call::reading::{Hold, LocalSnapshot, SnapshotQuery};
+use machine::call::reading::{Hold, LocalSnapshot, Offered, SnapshotQuery};
 use machine::call::request::Request;
 use machine::call::{CallAnswer, Outcome, reply};
 use machine::format::Format;
@@ -93,7 +93,8 @@ struct Call {
 
 impl Call {
     /// Ends a call that is not on its way.
-    fn fail(self, outcome: Outcome) {
+    fn fail(self, link: &dyn Link, outcome: Outcome) {
+        self.request.doubt.into_iter().for_each(|doubt| link.give_up(doubt));
         self.caller.complete((outcome_of(&self.request, outcome), Vec::new()));
     }
 }
@@ -149,12 +150,7 @@ impl Aim {
             Aim::Own => Some(routes.home.in_group(group).at_any_version()),
             _ if routes.is_unchanged() => Some(routes.home.in_group(group)),
             Aim::Command(spans, needs_home) => {
-                let mut all = spans
-                    .iter()
-                    .map(|span| routes.of_span(span))
-                    .chain(needs_home.then_some(Some(routes.home)));
-                let first = all.next().unwrap_or(Some(routes.home));
-                first.filter(|_| all.all(|other| other == first))
+                routes.of_spans(spans).filter(|route| !needs_home || *route == routes.home)
             }
             Aim::Query(span) => routes.of_span(span),
             Aim::Whole => None,
@@ -291,7 +287,7 @@ impl Router {
                 (spans.first().map_or(routes.home, |own| routes.of(&own.start)).group(), Way::Across)
             }
             (None, _) => {
-                call.fail(Outcome::Spans);
+                call.fail(&*self.0.link, Outcome::Spans);
                 return Ok(None);
             }
         };
@@ -323,7 +319,7 @@ impl Router {
                             .is_some_and(|(_, since)| now >= since.saturating_add(ROUTED_WITHIN)) =>
                     {
                         state.order.remove(number, &call.keys);
-                        call.fail(Outcome::Refused);
+                        call.fail(&*self.0.link, Outcome::Refused);
                     }
                     Err(call) => drop(state.waiting.insert(number, call)),
                 }
@@ -365,7 +361,7 @@ impl Router {
                 let state = &mut *lock(&self.0.state);
                 for (number, call) in std::mem::take(&mut state.waiting) {
                     state.order.remove(number, &call.keys);
-                    call.fail(Outcome::Stopping);
+                    call.fail(&*self.0.link, Outcome::Stopping);
                 }
             }
             self.advance();
@@ -468,8 +464,8 @@ impl Link for Router {
         self.0.link.subscribe(group, prefix)
     }
 
-    fn demand_snapshot(&self, group: GroupId) -> Option<AwaitedSnapshot> {
-        self.0.link.demand_snapshot(group)
+    fn demand_snapshot(&self, group: GroupId, offered: Offered) -> Option<AwaitedSnapshot> {
+        self.0.link.demand_snapshot(group, offered)
     }
 
     fn leads(&self, group: GroupId) -> bool {

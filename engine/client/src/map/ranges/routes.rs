@@ -115,6 +115,13 @@ impl Routes {
         (is_one_key || self.pieces(span).iter().all(|(_, route)| *route == first)).then_some(first)
     }
 
+    /// The same for several spans. Without any it is the home.
+    pub(in crate::map) fn of_spans(&self, spans: &[Span]) -> Option<Route> {
+        let mut all = spans.iter().map(|span| self.of_span(span));
+        let first = all.next().unwrap_or(Some(self.home));
+        first.filter(|_| all.all(|other| other == first))
+    }
+
     /// The parts of a span, each with its range, ascending. None is empty.
     pub(in crate::map) fn pieces(&self, span: &Span) -> Vec<(Span, Route)> {
         let (locks, mut pieces) = (lock_keys(), Vec::<(Span, Route)>::new());

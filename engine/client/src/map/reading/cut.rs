@@ -1,23 +1,27 @@
 //! A snapshot of a growing map: a *cut*, which is one snapshot of each range, all of one moment.
 //!
 //! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
-//! which counts only if all that it has read so far is unchanged.
+//! which counts only if all that it has read so far is unchanged. For its second range that needs no locks: it takes that range alone,
+//! and then has the first one check those reads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use futures_util::future::try_join_all;
-use machine::call::reading::{Course, Page, Reading};
+use futures_util::future::{join_all, try_join_all};
+use machine::call::reading::{Course, Offered, Page, Reading};
+use machine::call::request;
+use machine::format::Format;
 use machine::{MISSING, Marks, Span};
 use serde_bytes::ByteBuf;
 
 use super::Cursor;
-use super::range_snapshot::{RangeSnapshot, Routed};
+use super::range_snapshot::{RangeSnapshot, Routed, demand_of_follower};
 use super::source::Dated;
 use crate::link::lock;
-use crate::map::command::Reads;
+use crate::map::command::{Checked, Clause, Commit, Priority, Reads};
 use crate::map::keys::{DATA, behind, span_under};
-use crate::map::ranges::routes::{Ask, Held};
+use crate::map::machine::{Found, MapMachine, Question};
+use crate::map::ranges::routes::{Ask, Held, Route, Routes};
 use crate::map::{Expiry, LOCKS, MapError, wrong_answer};
 
 /// The ranges of a growing map that a snapshot has from its beginning.
@@ -45,6 +49,8 @@ struct Pieces {
     held: Arc<[Piece]>,
     /// The keys that it has needed.
     wanted: Vec<Span>,
+    /// The revisions of the range that it has left for its second one.
+    left: Marks,
 }
 
 /// The program's keys in a span of the machine's.
@@ -65,7 +71,11 @@ impl Cut {
             Scope::All => (Vec::new(), None),
             Scope::AsRead(wanted) => (wanted, Some(Reads::default().into())),
         };
-        let cut = Cut { map, pieces: Pieces { held: Arc::new([]), wanted }.into(), fetched };
+        let cut = Cut {
+            map,
+            pieces: Pieces { held: Arc::new([]), wanted, left: Marks::default() }.into(),
+            fetched,
+        };
         if cut.fetched.is_none() {
             cut.take(vec![Span::ALL], None).await?;
         }
@@ -73,7 +83,8 @@ impl Cut {
     }
 
     pub(super) fn cursor(&self) -> Cursor {
-        let (held, mut marks) = (self.held(), Marks::default());
+        let Pieces { held, left, .. } = &*lock(&self.pieces);
+        let mut marks = left.clone();
         held.iter()
             .for_each(|piece| marks.raise(&span_under(DATA, &piece.keys), piece.snapshot.hold.revision));
         Cursor { floor: held.first().map_or(0, |first| first.snapshot.hold.floor), revision: 0, marks }
@@ -89,43 +100,87 @@ impl Cut {
 
     /// Takes it anew, with the ranges of further keys.
     async fn take(&self, more: Vec<Span>, fetched: Option<&Reads>) -> Result<(), MapError> {
-        lock(&self.pieces).wanted.extend(more);
+        lock(&self.pieces).wanted.extend(more.iter().cloned());
         let (before, Cursor { floor, marks, .. }) = (self.held(), self.cursor());
-        let spans =
-            Vec::from_iter(self.wanted().into_iter().chain(before.iter().map(|piece| piece.keys.clone())));
         let reads = fetched.filter(|_| !before.is_empty() && !machine::mutant!("growing.cut_not_checked"));
         let reads = reads.map(|reads| Box::new(Reads { at: (floor, 0), marks, ..reads.clone() }));
-        let (_, router) = &self.map;
+        if let Some(reads) = &reads
+            && self.turn_to(&more, &before, reads).await?
+        {
+            return Ok(());
+        }
+        let spans =
+            Vec::from_iter(self.wanted().into_iter().chain(before.iter().map(|piece| piece.keys.clone())));
         let held = loop {
-            let routes = router.routes();
-            let mut all = spans.iter().flat_map(|span| routes.pieces(span)).map(|(_, route)| route);
-            let route = all.next().unwrap_or(routes.home);
-            if reads.is_some() || all.any(|other| other != route) {
-                let answer = router.ask::<Option<_>>(Err(route.group()), Ask::Cut(spans, reads).encode());
-                let held = answer.await?.ok_or_else(wrong_answer)?.1;
-                break self.pieces_of(held.ok_or(MapError::Expired(Expiry::Changed))?);
-            }
-            match RangeSnapshot::open(&self.map, route).await?.map(Arc::new) {
-                Some(snapshot) => {
-                    let own = routes.pieces(&Span::ALL).into_iter().filter(|(_, own)| *own == route);
-                    break own.map(|(keys, _)| Piece { keys, snapshot: Arc::clone(&snapshot) }).collect();
-                }
-                None => router.await_change(route).await?,
+            let routes = self.map.1.routes();
+            let Some(route) = routes.of_spans(&spans).filter(|_| reads.is_none()) else {
+                break self.take_under_locks(&routes, spans, reads).await?;
+            };
+            match self.take_alone(&routes, route).await? {
+                Some(held) => break held,
+                None => self.map.1.await_change(route).await?,
             }
         };
         lock(&self.pieces).held = held;
         Ok(())
     }
 
-    /// The pieces that a coordinator has had the leaders hold.
-    fn pieces_of(&self, held: Vec<Held>) -> Arc<[Piece]> {
-        let mut snapshots = BTreeMap::new();
-        let piece = |Held { keys, route, hold }| {
-            let own =
-                snapshots.entry(route).or_insert_with(|| RangeSnapshot::held(&self.map, route, hold).into());
-            Piece { keys, snapshot: Arc::clone(own) }
+    /// The pieces of one range. `None`: that has changed.
+    async fn take_alone(&self, routes: &Routes, route: Route) -> Result<Option<Arc<[Piece]>>, MapError> {
+        Ok(RangeSnapshot::open(&self.map, route).await?.map(Arc::new).map(|snapshot| {
+            let own = routes.pieces(&Span::ALL).into_iter().filter(|(_, own)| *own == route);
+            own.map(|(keys, _)| Piece { keys, snapshot: Arc::clone(&snapshot) }).collect()
+        }))
+    }
+
+    /// Leaves its first range for the one that has `more` keys. False: it is beyond that, or the ranges do not allow it.
+    ///
+    /// The check waits for each transaction that holds a key of the reads, so it meets all that the new snapshot has a part of.
+    async fn turn_to(&self, more: &[Span], before: &[Piece], reads: &Reads) -> Result<bool, MapError> {
+        let (routes, first) = (self.map.1.routes(), before[0].snapshot.route);
+        let is_first =
+            lock(&self.pieces).left.is_zero() && before.iter().all(|own| own.snapshot.route == first);
+        let Some(second) = routes.of_spans(more).filter(|_| is_first) else { return Ok(false) };
+        let Some(held) = self.take_alone(&routes, second).await? else { return Ok(false) };
+        let check = Commit::of(Clause::Reads(Box::new(reads.clone()), Priority::New));
+        let Ok(query) = request::query::<MapMachine>(Format::Named, &Question::Check(check.into(), 0)) else {
+            return Ok(false);
         };
-        held.into_iter().map(piece).collect()
+        match self.map.1.ask(Ok(first), query).await? {
+            Some((_, Found::Checked(Checked::Holds(_)))) => {
+                let mut pieces = lock(&self.pieces);
+                (pieces.held, pieces.left) = (held, reads.marks.clone());
+                Ok(true)
+            }
+            Some(_) => Err(MapError::Expired(Expiry::Changed)),
+            None => Ok(false),
+        }
+    }
+
+    /// Has a coordinator make the leaders hold the ranges of some spans. A cut of the whole map prefers the followers in this process.
+    async fn take_under_locks(
+        &self,
+        routes: &Routes,
+        spans: Vec<Span>,
+        reads: Option<Box<Reads>>,
+    ) -> Result<Arc<[Piece]>, MapError> {
+        let demand =
+            |route: Route| Some((route.group(), demand_of_follower(&self.map.0, route, Offered::Each)?));
+        let mut demands =
+            BTreeMap::from_iter(routes.all().filter(|_| self.fetched.is_none()).filter_map(demand));
+        let first = spans.first().map_or(routes.home, |span| routes.of(&span.start));
+        let answer = self.map.1.ask::<Option<Vec<Held>>>(Err(first.group()), Ask::Cut(spans, reads).encode());
+        let held = answer.await?.ok_or_else(wrong_answer)?.1.ok_or(MapError::Expired(Expiry::Changed))?;
+        let holds = BTreeMap::from_iter(held.iter().map(|own| (own.route, own.hold)));
+        let all = holds.into_iter().map(|(route, hold)| {
+            RangeSnapshot::held(&self.map, route, hold).at_follower(demands.remove(&route.group()))
+        });
+        let all = join_all(Vec::from_iter(all)).await;
+        let all = BTreeMap::from_iter(all.into_iter().map(|own| (own.route, Arc::new(own))));
+        Ok(held
+            .into_iter()
+            .map(|own| Piece { keys: own.keys, snapshot: Arc::clone(&all[&own.route]) })
+            .collect())
     }
 
     async fn read_at(&self, piece: &Piece, reading: Reading) -> Result<Page, MapError> {
@@ -158,14 +213,12 @@ impl Cut {
     /// The first of some keys. Each has one byte in front of its program's key.
     async fn read_keys(&self, keys: &[ByteBuf], fetched: Option<&mut Reads>) -> Result<Page, MapError> {
         let held = self.held();
-        let missing = keys.iter().filter(|key| place_of(&held, &key[1..]).is_none());
-        let mut missing = Vec::from_iter(missing.map(|key| Span::of_key(&key[1..])));
-        if !missing.is_empty() {
-            let routes = self.map.1.routes();
-            if missing.len() > routes.all().count() {
-                missing = Vec::from_iter(missing.into_iter().reduce(Span::hull));
+        if keys.iter().any(|key| place_of(&held, &key[1..]).is_none()) {
+            let mut spans = Vec::from_iter(keys.iter().map(|key| Span::of_key(&key[1..])));
+            if spans.len() > self.map.1.routes().all().count() {
+                spans = Vec::from_iter(spans.into_iter().reduce(Span::hull));
             }
-            self.take(missing, fetched.as_deref()).await?;
+            self.take(spans, fetched.as_deref()).await?;
         }
         let (held, mut asked) = (self.held(), BTreeMap::<usize, Vec<ByteBuf>>::new());
         let places = Option::<Vec<_>>::from_iter(keys.iter().map(|key| place_of(&held, &key[1..])));

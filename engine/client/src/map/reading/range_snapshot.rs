@@ -1,10 +1,12 @@
 //! The snapshot of one range of a growing map. It is read in this process if a replica here has it, and else at the leader.
 
-use machine::call::reading::{Hold, Page, RangeState, Reading, SnapshotQuery, floor_of};
+use futures_util::future::OptionFuture;
+use machine::call::reading::{Hold, Offered, Page, RangeState, Reading, SnapshotQuery, floor_of};
 use machine::call::request;
 
 use super::source::{Dated, LocalKeys, get_now, locally};
 use crate::group::Handle;
+use crate::link::AwaitedSnapshot;
 use crate::map::ranges::Router;
 use crate::map::ranges::routes::Route;
 use crate::map::{Expiry, MapError, MapMachine};
@@ -23,6 +25,18 @@ enum Place {
     Leader(Router),
 }
 
+/// Announces a snapshot to the replica in this process, if that follows.
+pub(super) fn demand_of_follower(
+    map: &Handle<MapMachine>,
+    route: Route,
+    offered: Offered,
+) -> Option<AwaitedSnapshot> {
+    map.group()
+        .link_to_replicas()
+        .filter(|link| !link.leads(route.group()))?
+        .demand_snapshot(route.group(), offered)
+}
+
 impl RangeSnapshot {
     /// Takes one that has every acknowledged write. `None`: the range has changed.
     pub(super) async fn open(
@@ -30,8 +44,7 @@ impl RangeSnapshot {
         route: Route,
     ) -> Result<Option<Self>, MapError> {
         let query = request::snapshot::<MapMachine>;
-        let follower = map.group().link_to_replicas().filter(|link| !link.leads(route.group()));
-        if let Some(at_least) = follower.and_then(|link| link.demand_snapshot(route.group())) {
+        if let Some(at_least) = demand_of_follower(map, route, Offered::Latest) {
             let Some((wanted, ())) = router.ask(Ok(route), query(&SnapshotQuery::Revision)).await? else {
                 return Ok(None);
             };
@@ -56,6 +69,20 @@ impl RangeSnapshot {
         let local = leader.and_then(|link| link.take_held(route.group(), hold));
         let place = local.map_or_else(|| Place::Leader(router.clone()), |(_, keys)| Place::Here(keys));
         RangeSnapshot { route, hold, place }
+    }
+
+    /// The same keys in the follower of this process, if that has offered their very revision. They then outlive the leader.
+    pub(super) async fn at_follower(self, at_least: Option<AwaitedSnapshot>) -> RangeSnapshot {
+        let (route, hold) = (self.route, self.hold);
+        let awaited = at_least.as_ref().and_then(|at_least| at_least(hold.revision));
+        match OptionFuture::from(awaited).await.flatten() {
+            Some((revision, keys))
+                if revision == hold.revision || machine::mutant!("growing.follower_is_later") =>
+            {
+                RangeSnapshot { route, hold, place: Place::Here(keys) }
+            }
+            _ => self,
+        }
     }
 
     pub(super) async fn read(&self, map: &Handle<MapMachine>, reading: Reading) -> Result<Page, MapError> {

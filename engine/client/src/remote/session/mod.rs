@@ -110,6 +110,7 @@ impl Session {
         let bytes = request.bytes.len();
         let is_full = self.calls.len() >= WAITING_MAX.0 || self.bytes + bytes > WAITING_MAX.1;
         if is_full && !request.is_urgent || bytes > raft::COMMAND_BYTES_MAX {
+            request.doubt.into_iter().for_each(|doubt| self.give_up(doubt));
             return caller.complete((Outcome::Busy, Vec::new()));
         }
         if request.epoch.is_some_and(|epoch| epoch != self.epoch) {
@@ -128,6 +129,11 @@ impl Session {
         };
         self.calls.insert(self.count, call);
         self.enqueue(self.count);
+    }
+
+    /// Frees the slot of a command in doubt that is not sent again.
+    pub(super) fn give_up(&mut self, doubt: Doubt) {
+        self.slots.1.push(doubt.slot);
     }
 
     /// Gives a call to its connection, unless it has to wait for one.

@@ -70,6 +70,22 @@ fn a_renewal_overtakes_and_the_numbers_of_its_slot_still_rise() {
 }
 
 #[test]
+fn the_slot_of_a_doubt_is_free_again_once_that_is_given_up() {
+    let session = &mut session();
+    let slot_of_next = |session: &mut Session| {
+        let (id, answer) = call(session, for_range());
+        sent(session, MAIN);
+        let slot = session.calls[&id].id.unwrap().slot;
+        session.handle_answer(NOW, (MAIN, id), Outcome::Unknown, &[]);
+        session.finish(id, Outcome::Outdated, &[]);
+        (slot, Doubt::decode(&answer.wait().unwrap().1).unwrap())
+    };
+    let [(first, doubt), (second, _)] = [(); 2].map(|()| slot_of_next(session));
+    session.give_up(doubt);
+    assert_eq!([first, second, slot_of_next(session).0], [1, 2, 1]);
+}
+
+#[test]
 fn a_call_that_a_busy_leader_refuses_is_sent_again() {
     let session = &mut session();
     let ((id, _answer), first) = (call(session, untyped()), sent(session, MAIN));
