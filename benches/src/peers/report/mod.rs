@@ -7,6 +7,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(super) use self::plot::Rates;
 pub(super) use self::section::{Figure, Section};
 pub(super) use self::table::markdown;
 

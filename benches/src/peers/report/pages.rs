@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use super::plot::{self, THEMES, Theme};
+use super::plot::{self, Rates, THEMES, Theme};
 use super::{Report, Section, table};
 
 const NOTICE: &str = "<!-- `compare peers --write .` replaces this section. -->";
@@ -69,6 +69,12 @@ pub(crate) fn write_table(checkout: &Path, name: &str, body: &str) -> anyhow::Re
     write(&checkout.join(BENCHMARKS.path), &with_table(checkout, name, body)?)
 }
 
+/// Writes the plot of a table's rates.
+pub(crate) fn write_rates(checkout: &Path, name: &str, rates: &Rates) -> anyhow::Result<()> {
+    let path = |theme| checkout.join("docs").join(plot_path(name, theme));
+    THEMES.iter().try_for_each(|theme| write(&path(theme), &plot::rates_svg(rates, theme)))
+}
+
 /// Writes a page and its plots into `dir`, and returns the page's path.
 pub(crate) fn write_alone(report: &Report, dir: &Path) -> anyhow::Result<PathBuf> {
     let path = dir.join("results.md");
@@ -106,7 +112,7 @@ fn picture(section: &Section, folder: &str) -> String {
     if section.ratios.is_empty() {
         return String::new();
     }
-    let [light, dark] = THEMES.map(|theme| plot_path(section, &theme));
+    let [light, dark] = THEMES.map(|theme| plot_path(section.stem, &theme));
     format!(
         r#"
 <picture>
@@ -118,14 +124,14 @@ fn picture(section: &Section, folder: &str) -> String {
     )
 }
 
-fn plot_path(section: &Section, theme: &Theme) -> String {
-    format!("plots/{}-{}.svg", section.stem, theme.name)
+fn plot_path(stem: &str, theme: &Theme) -> String {
+    format!("plots/{stem}-{}.svg", theme.name)
 }
 
 fn write_plots(report: &Report, dir: &Path) -> anyhow::Result<()> {
     for section in report.sections.iter().filter(|section| !section.ratios.is_empty()) {
         for theme in &THEMES {
-            write(&dir.join(plot_path(section, theme)), &plot::svg(section, theme))?;
+            write(&dir.join(plot_path(section.stem, theme)), &plot::svg(section, theme))?;
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
-//! A section's ratios as an SVG file: a panel for each ratio, with bars that start at 1 on a logarithmic scale.
+//! Plots as SVG files, with a panel of bars for each column. Ratios start at 1 on a logarithmic scale, and rates at 0 on a linear one.
 
 use ringraft::cli::bench::escape;
+use ringraft::cli::load::report::whole;
 
 use super::section::{Column, Section, Standing};
 
@@ -10,11 +11,15 @@ const MARGIN: f64 = 14.0;
 const NAMES_WIDTH: f64 = 200.0;
 /// The room for the number at the end of a bar.
 const NUMBER_WIDTH: f64 = 50.0;
+/// The room for the name of a row of rates, and for a rate with its gain.
+const STEP_WIDTH: f64 = 80.0;
+const RATE_WIDTH: f64 = 110.0;
 const TITLE_HEIGHT: f64 = 36.0;
 const ROW_HEIGHT: f64 = 19.0;
 /// Further panels go into a band below.
 const PANELS_PER_BAND: usize = 3;
 
+const END: &str = "\n</g></svg>\n";
 const LEGEND: &str = "Ratios on a logarithmic scale. Right is better for ringraft, and grey is about equal. †: the client is the limit.";
 
 /// The colours of a plot.
@@ -84,15 +89,7 @@ pub(super) fn svg(section: &Section, theme: &Theme) -> String {
     let bands = section.ratios.chunks(PANELS_PER_BAND);
     let band_height = top(section.rows.len()) + MARGIN;
     let height = TITLE_HEIGHT + bands.len() as f64 * band_height;
-    let title = escape(section.title);
-    let mut parts = vec![
-        format!(r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" viewBox="0 0 {WIDTH} {height}">"#),
-        format!("<title>{title}</title>"),
-        rectangle([0.0, 0.0, WIDTH, height], theme.back),
-        format!(r#"<g font-family="Helvetica, Arial, sans-serif" font-size="12" fill="{}">"#, theme.text),
-        format!(r#"<text x="{MARGIN}" y="23" font-size="16" font-weight="bold">{title}</text>"#),
-        text(WIDTH - MARGIN, 9.0, "end", LEGEND),
-    ];
+    let mut parts = head(section.title, LEGEND, height, theme);
     for (band, ratios) in bands.enumerate() {
         let y = TITLE_HEIGHT + band as f64 * band_height;
         for (row, name) in section.rows.iter().enumerate() {
@@ -107,7 +104,47 @@ pub(super) fn svg(section: &Section, theme: &Theme) -> String {
                 .push(format!(r#"<g transform="translate({x:.1} {y})">{}</g>"#, panel(ratio, &scale, theme)));
         }
     }
-    parts.join("\n") + "\n</g></svg>\n"
+    parts.join("\n") + END
+}
+
+/// The rates of some loads, each with its gain over the first row.
+pub(crate) struct Rates {
+    pub(crate) title: &'static str,
+    pub(crate) legend: &'static str,
+    pub(crate) rows: Vec<String>,
+    /// The name of each load, and its rate in each row.
+    pub(crate) loads: Vec<(String, Vec<f64>)>,
+}
+
+/// Their plot.
+pub(super) fn rates_svg(Rates { title, legend, rows, loads }: &Rates, theme: &Theme) -> String {
+    let mut parts = head(title, legend, TITLE_HEIGHT + top(rows.len()) + MARGIN, theme);
+    let (width, y) = ((WIDTH - STEP_WIDTH) / loads.len() as f64, |row| TITLE_HEIGHT + top(row));
+    parts.extend(rows.iter().enumerate().map(|(row, name)| text(MARGIN, y(row), "start", name)));
+    for (place, (name, rates)) in loads.iter().enumerate() {
+        let (x, highest) = (STEP_WIDTH + place as f64 * width, rates.iter().copied().fold(1.0, f64::max));
+        parts.push(text(x, TITLE_HEIGHT, "start", name));
+        for (row, rate) in rates.iter().enumerate() {
+            let length = rate / highest * (width - RATE_WIDTH);
+            let words = format!("{} ({:.1}×)", whole(*rate), rate / rates[0]);
+            parts.push(rectangle([x, y(row) + 3.0, length, ROW_HEIGHT - 6.0], theme.gain));
+            parts.push(text(x + length + 4.0, y(row), "start", &words));
+        }
+    }
+    parts.join("\n") + END
+}
+
+/// The first elements of a plot, which [`END`] closes.
+fn head(title: &str, legend: &str, height: f64, theme: &Theme) -> Vec<String> {
+    let title = escape(title);
+    vec![
+        format!(r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" viewBox="0 0 {WIDTH} {height}">"#),
+        format!("<title>{title}</title>"),
+        rectangle([0.0, 0.0, WIDTH, height], theme.back),
+        format!(r#"<g font-family="Helvetica, Arial, sans-serif" font-size="12" fill="{}">"#, theme.text),
+        format!(r#"<text x="{MARGIN}" y="23" font-size="16" font-weight="bold">{title}</text>"#),
+        text(WIDTH - MARGIN, 9.0, "end", legend),
+    ]
 }
 
 fn panel(ratio: &Column, scale: &Scale, theme: &Theme) -> String {

@@ -5,7 +5,7 @@ use std::iter::once;
 
 use ringraft::cli::load::report::whole;
 
-use crate::peers::report::markdown;
+use crate::peers::report::{Rates, markdown};
 use crate::summary::{median, spread};
 
 /// Rows and columns stand in the order in which they are first named.
@@ -30,6 +30,15 @@ impl Figures {
 
     pub(super) fn is_empty(&self) -> bool {
         self.cells.is_empty()
+    }
+
+    /// The medians of a table of rates that has all its cells.
+    pub(super) fn rates(&self, title: &'static str, legend: &'static str) -> Rates {
+        let medians =
+            |column| (0..self.rows.len()).map(move |row| median(self.cells[&(row, column)].iter().copied()));
+        let loads =
+            self.columns.iter().enumerate().map(|(column, name)| (name.clone(), medians(column).collect()));
+        Rates { title, legend, rows: self.rows.clone(), loads: loads.collect() }
     }
 
     pub(super) fn text(&self) -> String {
@@ -79,6 +88,18 @@ mod tests {
     fn a_cell_has_the_median_and_hides_no_round() {
         let rounds: [&[f64]; 4] = [&[0.456], &[2000.0, 1000.0, 2100.0], &[0.0, 7.0, 0.0], &[12.34; 2]];
         assert_eq!(rounds.map(with_spread), ["0.46", "2,000 ±50 %", "0 ±7", "12.3"]);
+    }
+
+    #[test]
+    fn a_plot_has_the_median_of_each_rate_with_its_gain() {
+        let (mut figures, dir) = (Figures::default(), tempfile::tempdir().unwrap());
+        [("one", 1000.0), ("two", 900.0), ("two", 1500.0), ("two", 9000.0)]
+            .iter()
+            .for_each(|(row, rate)| figures.add(row, "<SET>", *rate));
+        crate::peers::report::pages::write_rates(dir.path(), "name", &figures.rates("title", "legend"))
+            .unwrap();
+        let plot = std::fs::read_to_string(dir.path().join("docs/plots/name-dark.svg")).unwrap();
+        assert!(plot.contains(">1,500 (1.5×)<") && plot.contains("&lt;SET&gt;"), "{plot}");
     }
 
     #[test]

@@ -59,6 +59,8 @@ enum Table {
     Replace,
     /// Eight shards over one, each held to a share of a core. Needs root and cgroups v1.
     Shards,
+    /// The rates on 1, 2, 4 and 8 such shards, for the plot of the README. Needs root and cgroups v1.
+    Scaling,
     /// BullMQ, Celery and Sidekiq beside Valkey with two replicas.
     Jobs,
     /// Three nodes with 16 groups beside three with one.
@@ -93,7 +95,9 @@ impl Table {
     fn peers(self) -> &'static [Peer] {
         match self {
             Table::Store | Table::Noise | Table::Large => &[BENCHMARK, KVROCKS],
-            Table::Tenfold | Table::Shards | Table::Groups | Table::Pipelines => &[BENCHMARK],
+            Table::Tenfold | Table::Shards | Table::Scaling | Table::Groups | Table::Pipelines => {
+                &[BENCHMARK]
+            }
             Table::Rewrite => &[KVROCKS],
             Table::Jobs => &[VALKEY],
             Table::Memory => &[REDIS],
@@ -111,6 +115,7 @@ impl Table {
             Table::Expiry => store::expiry(lab),
             Table::Replace => store::replace(lab),
             Table::Shards => shards::measure(lab),
+            Table::Scaling => shards::scaling(lab),
             Table::Jobs => jobs::measure(lab),
             Table::Groups => groups::measure(lab),
             Table::Pipelines => groups::pipelines(lab),
@@ -147,6 +152,9 @@ pub fn run(dir: &Path, Settings { tables, scope, peers, write }: &Settings) -> R
         );
         println!("{text}");
         write.iter().try_for_each(|checkout| pages::write_table(checkout, &name, &text))?;
+        if let (Table::Scaling, Some(checkout)) = (table, write) {
+            pages::write_rates(checkout, &name, &shards::plot(&figures))?;
+        }
     }
     Ok(())
 }

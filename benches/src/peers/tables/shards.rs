@@ -1,4 +1,4 @@
-//! A default node with eight shards over one with a single shard. Each shard is held to the same share of a core.
+//! A default node with several shards over one with a single shard. Each shard is held to the same share of a core.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use super::lab::Lab;
 use super::site::{Site, largest, options, wait};
 use crate::cell::{APPLY_TIME, requests_for};
 use crate::host::{self, ThreadTimes};
+use crate::peers::report::Rates;
 use crate::peers::work::RATE_LIMITER;
 
 const CONNECTIONS: u64 = 256;
@@ -166,4 +167,23 @@ pub(super) fn measure(lab: &Lab<'_>) -> Result<Figures> {
         }
     }
     Ok(figures)
+}
+
+/// The rates of three loads on ever more shards.
+pub(super) fn scaling(lab: &Lab<'_>) -> Result<Figures> {
+    const STEPS: [(&str, u16); 4] = [("1 shard", 1), ("2 shards", 2), ("4 shards", 4), ("8 shards", 8)];
+    let mut figures = Figures::default();
+    for (name, load) in [("SET", SET), ("GET", GET), ("a rate limiter's script", LIMITER)] {
+        let mut sides =
+            Result::<Vec<_>>::from_iter(STEPS.map(|(_, shards)| Side::start(lab, &load, shards)))?;
+        for runs in lab.in_turns::<_, { STEPS.len() }>(|side| sides[side].run(lab, &load).context(name))? {
+            STEPS.iter().zip(runs).for_each(|((row, _), run)| figures.add(row, name, run.rate));
+        }
+    }
+    Ok(figures)
+}
+
+/// The plot of those.
+pub(super) fn plot(figures: &Figures) -> Rates {
+    figures.rates("Requests a second over cores", "One node, pipelines of 16, every write synced. Each shard is held to 8 % of a core, and stands for a slow core.")
 }
