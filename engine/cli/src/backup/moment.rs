@@ -26,9 +26,8 @@ pub(super) type Copied = (Vec<Group>, Option<MapRanges>);
 /// The ranges of a growing map that were saved, with the first keys that a node knows.
 pub(super) fn map_ranges(layout: &Layout, saved: &[GroupRange]) -> Result<Option<MapRanges>, Failure> {
     let first_key = |group: raft::GroupId| layout.first_keys.0.get(&group.0).cloned();
-    let of =
-        |last| MapRanges::of(saved, last, first_key).ok_or_else(|| Failure::unavailable(SLOTS_HAVE_MOVED));
-    layout.table.last_range.map(of).transpose()
+    let of = |ids| MapRanges::of(saved, ids, first_key).ok_or_else(|| Failure::unavailable(SLOTS_HAVE_MOVED));
+    layout.table.founded.zip(layout.table.last_range).map(of).transpose()
 }
 
 /// Copies all groups from one node after the other, until one gives them all. `None`: no transactions span these groups.

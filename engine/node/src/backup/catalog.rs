@@ -61,6 +61,8 @@ pub struct Catalog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MapRanges {
+    /// The number of groups that the cluster began with. The handles of a spread map name those.
+    pub founded: u32,
     /// The highest id that a range has had.
     pub last_range: u32,
     /// One for each group of the backup.
@@ -84,13 +86,13 @@ impl MapRanges {
     /// Those of the groups that were saved. `None`: the first key of one is no longer known, as it has been merged away.
     pub fn of(
         saved: &[GroupRange],
-        last_range: u32,
+        (founded, last_range): (u32, u32),
         first_key: impl Fn(GroupId) -> Option<String>,
     ) -> Option<MapRanges> {
         let range = |GroupRange { group, version, .. }: &GroupRange| {
             Some(MapRange { group: group.0, first_key: first_key(*group)?, version: version.0 })
         };
-        Some(MapRanges { last_range, ranges: saved.iter().map(range).collect::<Option<_>>()? })
+        Some(MapRanges { founded, last_range, ranges: saved.iter().map(range).collect::<Option<_>>()? })
     }
 
     /// The table for a restore. `None`: they do not fit the groups.
@@ -104,6 +106,7 @@ impl MapRanges {
             };
             Some((range, key_of_text(&own.first_key)?))
         };
+        (1..=self.last_range.min(crate::data_dir::GROUPS_MAX)).contains(&self.founded).then_some(())?;
         Table::of_ranges(groups.iter().map(range).collect::<Option<_>>()?, GroupId(self.last_range))
     }
 }

@@ -52,9 +52,10 @@ fn check_groups(source: &Source) -> Result<(), BackupError> {
 /// The groups that have anything. Each of a map gets the floor of its tokens, and group 0 the table of a growing one.
 fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
     let mut groups = std::mem::take(&mut source.groups);
-    let missing = Vec::from_iter(
-        (1..=source.group_count).filter(|id| groups.binary_search_by_key(id, |group| group.id).is_err()),
-    );
+    let missing =
+        Vec::from_iter((1..=source.group_count).filter(|id| {
+            source.table.is_none() && groups.binary_search_by_key(id, |group| group.id).is_err()
+        }));
     groups.extend(
         missing
             .into_iter()

@@ -64,6 +64,7 @@ impl Offer {
             )));
         }
         let unfit = || damaged("the ranges in the catalog do not fit its groups");
+        let founded = catalog.map.as_ref().map(|map| map.founded);
         let table = catalog.map.map(|map| map.table(&catalog.groups).ok_or_else(unfit)).transpose()?;
         let mut groups = Vec::new();
         for group in catalog.groups {
@@ -76,8 +77,7 @@ impl Offer {
             groups.push(SourceGroup { slots: group.slots, ..saved });
         }
         let Catalog { cluster, machine, has_moved_slots, .. } = catalog;
-        let group_count =
-            table.as_ref().map_or_else(|| groups.iter().map(|group| group.id).max().unwrap_or(0), |_| 1);
+        let group_count = founded.unwrap_or_else(|| groups.iter().map(|group| group.id).max().unwrap_or(0));
         Ok(Offer {
             name: "backup".to_owned(),
             cluster,

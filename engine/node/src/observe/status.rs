@@ -234,7 +234,7 @@ fn write_status(out: &mut String, directory: &Directory, table: &Table) -> std::
     out.push_str(",\"sick\":");
     write_text(out, status.sick.as_deref())?;
     write_machine(out, directory, status)?;
-    write_table(out, table)?;
+    write_table(out, table, directory.placement.groups)?;
     let quorums = Quorums::of(directory, now());
     super::placing::write(out, directory, table, &quorums)?;
     out.push_str(",\"stops\":[");
@@ -252,7 +252,7 @@ fn write_status(out: &mut String, directory: &Directory, table: &Table) -> std::
 }
 
 /// Writes the field `table` once groups have split or merged, and the `first_keys` of a growing map.
-fn write_table(out: &mut String, table: &Table) -> std::fmt::Result {
+fn write_table(out: &mut String, table: &Table, founded: u32) -> std::fmt::Result {
     if table.version == 0 {
         return Ok(());
     }
@@ -266,7 +266,7 @@ fn write_table(out: &mut String, table: &Table) -> std::fmt::Result {
     }
     write!(out, ",\"table\":{{\"version\":{},", table.version)?;
     if table.bounds.is_some() {
-        write!(out, "\"last_range\":{},", table.last_group())?;
+        write!(out, "\"founded\":{founded},\"last_range\":{},", table.last_group())?;
     }
     out.push_str("\"move\":");
     let Some(MoveOrder { from, to, slots }) = &table.order else { return out.write_str("null}") };

@@ -86,7 +86,10 @@ impl Backup<'_> {
     fn ranges_of(&self, before: &Table, moment: &[GroupMoment]) -> Result<Option<MapRanges>, BackupError> {
         let table = self.directory.table();
         if before.stated.is_some() || table.stated.is_some() {
-            return Err(BackupError::Unavailable("the groups of the map are becoming its ranges".to_owned()));
+            return Err(BackupError::Unavailable(
+                "the spread map is about to grow; if that lasts, `Engine::grow_spread_map` names the cause"
+                    .to_owned(),
+            ));
         }
         let Some(bounds) = &table.bounds else { return Ok(None) };
         let saved = match moment {
@@ -97,7 +100,9 @@ impl Backup<'_> {
             _ => moment.iter().map(|own| own.range.clone()).collect(),
         };
         let last = if moment.is_empty() { before } else { &table }.last_group();
-        let ranges = MapRanges::of(&saved, last.0, |group| bounds.get(&group).map(|first| key_text(first)));
+        let ranges = MapRanges::of(&saved, (self.directory.placement.groups, last.0), |group| {
+            bounds.get(&group).map(|first| key_text(first))
+        });
         ranges.map(Some).ok_or_else(|| BackupError::Unavailable(SLOTS_HAVE_MOVED.to_owned()))
     }
 

@@ -79,15 +79,20 @@ fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
 
 #[test]
 fn a_map_that_was_spread_outlives_a_restart_and_a_restore() {
-    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<2>());
-    let builder = |name| node(1, &dir.path().join(name), &peers[..1]);
+    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<1>());
+    let builder = |name: &str| node(1, &dir.path().join(name), &peers);
     for name in ["a", "z"] {
         let engine = builder("old").groups(3).start(Map::machine).unwrap();
         let map = spread(|id| ready(&engine).group(id), "m");
         map.put(name, "").wait().unwrap();
         wait(engine.grow_spread_map(&map)).unwrap();
+        merge(&engine, 1);
         wait(engine.backup(dir.path().join(name))).unwrap();
     }
-    let engine = builder("new").restore_from(dir.path().join("z")).start(Map::machine).unwrap();
-    assert_eq!((keys(&ready(&engine).map().unwrap()), first_keys(&engine).len()), ("az".into(), 3));
+    for (backup, all, ranges) in [("a", "a", 2), ("z", "az", 1), ("z", "az", 1)] {
+        let restored = builder(&format!("from {backup}")).groups(3).restore_from(dir.path().join(backup));
+        let engine = restored.start(Map::machine).unwrap();
+        let map = spread(|id| ready(&engine).group(id), "m");
+        assert_eq!((keys(&map), first_keys(&engine).len()), (all.into(), ranges));
+    }
 }

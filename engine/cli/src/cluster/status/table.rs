@@ -17,6 +17,9 @@ pub(crate) struct TableStatus {
     /// The highest id that a range of a growing map has had. `None`: the groups are of another kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_range: Option<u32>,
+    /// The number of groups that such a map began with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) founded: Option<u32>,
     #[serde(rename = "move")]
     pub(crate) slot_move: Option<SlotMove>,
 }
