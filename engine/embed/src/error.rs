@@ -191,7 +191,7 @@ pub enum RegroupError {
         "only the groups of start_kv split and merge by slots; a map splits by split_map, after grow_map, or after grow_spread_map if it was founded with several groups"
     )]
     OtherMachine,
-    /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges. Nothing has changed.
+    /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges. This call has changed nothing.
     #[error("the spread map cannot grow: {0}")]
     Misfit(String),
     /// The cluster's feature level is too low.

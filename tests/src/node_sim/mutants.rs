@@ -293,6 +293,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("map.reservation_not_polled", "plain writes do not wait for another program's transaction"),
     ("map.dead_reservation_brakes", "plain writes wait for an expired reservation"),
     ("map.reservation_ignored", "a transaction changes what an older one has reserved"),
+    (
+        "growing.absence_checked_late",
+        "a transaction checks that a key is absent after it has taken another range",
+    ),
     ("growing.adopts_unfit_group", "a group of a spread map becomes a range while it has leases"),
     ("growing.change_not_sent_again", "a key that changes while its range moves arrives with its old value"),
     ("growing.check_passes_locks", "a transaction checks its first range without waiting for a prepared one"),
@@ -588,6 +592,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.not_compared", updates::an_old_program_joins),
     ("machine.difference_unnamed", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
+    ("growing.absence_checked_late", growing::writes_keep_their_order),
     ("growing.adopts_unfit_group", growing::a_spread_map_begins_to_grow),
     ("growing.change_not_sent_again", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.check_passes_locks", growing::writes_keep_their_order),

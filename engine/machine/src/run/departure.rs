@@ -25,6 +25,13 @@ pub struct Departure {
     pub reaches: u64,
 }
 
+impl Departure {
+    /// The same if the changes up to a revision can no longer be read.
+    fn without(self, forgotten: u64) -> Departure {
+        if self.reaches < forgotten { Departure { forgotten, reaches: forgotten } } else { self }
+    }
+}
+
 /// The entries of one history, with its next one.
 struct Stream<'k> {
     entries: std::iter::Peekable<Entries<'k>>,
@@ -79,9 +86,8 @@ impl<M: Machine> Runner<M> {
         };
         let all = self.growth().into_iter().flat_map(|growth| &growth.arrivals);
         let mut arrivals = Vec::from_iter(all.filter(|arrival| !share(arrival).is_empty()));
-        let forgotten =
-            arrivals.iter().map(|own| own.forgotten).fold(self.head.history.forgotten(), u64::max);
-        let after = departure.reaches.max(forgotten);
+        let mut next = departure.without(arrivals.iter().map(|own| own.forgotten).max().unwrap_or(0));
+        let after = next.reaches;
         arrivals.retain(|arrival| after < arrival.at);
         arrivals.sort_unstable_by_key(|arrival| &arrival.keys.start);
 
@@ -89,6 +95,10 @@ impl<M: Machine> Runner<M> {
         let last = arrivals.iter().map(|arrival| arrival.at).fold(self.head.revision, u64::min);
         let holes = Vec::from_iter(arrivals.iter().map(|own| (&own.keys.start[..], own.keys.end.as_deref())));
         let own = Vec::from_iter(spans.iter().flat_map(|span| span.without(&holes)));
+        if !own.is_empty() && after < self.head.history.forgotten() {
+            *departure = next.without(self.head.history.forgotten());
+            return Ok(Vec::new());
+        }
         let own = (!own.is_empty()).then(|| (History::entries(keys, &self.tail, after), own));
         let streams = arrivals.iter().map(|arrival| (arrived_entries(keys, arrival, after), share(arrival)));
         let streams =
@@ -97,8 +107,8 @@ impl<M: Machine> Runner<M> {
         let mut packer = Packer { number, items: Vec::new(), tail: Default::default() };
         let reaches = merge(&mut Vec::from_iter(streams), last, keys, &mut packer)?;
         packer.end_tail();
-        let lost = if departure.reaches < forgotten { forgotten } else { departure.forgotten };
-        *departure = Departure { forgotten: lost, reaches: reaches.max(after) };
+        next.reaches = reaches.max(after);
+        *departure = next;
         Ok(packer.items)
     }
 }

@@ -270,7 +270,7 @@ impl ReadSnapshots {
 
     /// Has the open snapshots of a retired group count towards its own bounds.
     pub(crate) fn inherit(&self, retired: &ReadSnapshots) {
-        let all = std::mem::take(&mut lock(&retired.open).all);
+        let Open { all, .. } = std::mem::take(&mut *lock(&retired.open));
         lock(&self.open).inherited.extend(all);
     }
 

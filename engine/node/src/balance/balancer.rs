@@ -370,12 +370,12 @@ impl Balancer {
         let [to, from] = [trial.at - 1, trial.at].map(|slot| table.ranges.group(slot));
         let has_failed =
             100 * rate < RATE_PERCENT_MIN * trial.rate && 100 * used >= USED_PERCENT_MIN * trial.used;
-        if from == to || !has_failed || !self.is_on(members) {
+        if !has_failed || !self.is_on(members) {
             return vec![Trial::end()];
         }
         tracing::info!(before = trial.rate, now = rate, "the trial of a split has failed");
         self.undoing = std::mem::take(&mut self.ordered);
-        undo([from, to], basis).into_iter().chain([Trial::end()]).collect()
+        (from != to).then(|| undo([from, to], basis)).into_iter().flatten().chain([Trial::end()]).collect()
     }
 }
 

@@ -25,8 +25,9 @@ impl<T: Clone + Default> ByGroup<T> {
         self.founded.get(group.0 as usize).cloned().unwrap_or_else(later)
     }
 
-    /// Takes out that of a group which a split has made.
+    /// That of a retired group. It is taken out, if a split has made the group.
     pub fn remove(&self, group: GroupId) -> Option<T> {
-        self.later.lock().unwrap_or_else(PoisonError::into_inner).remove(&group)
+        let later = || self.later.lock().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.founded.get(group.0 as usize).cloned().or_else(later)
     }
 }

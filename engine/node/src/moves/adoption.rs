@@ -72,7 +72,10 @@ async fn attempt(link: &Link, stated: &Bounds, fitting: Fitting) -> Result<(), T
             Grant::split(&granted.answer).and_then(|(_, mut loans)| loans.next()).ok_or(MALFORMED)?;
         if !(fitting.fits)(answer) && !runtime::mutant!("growing.adopts_unfit_group") {
             runtime::mark!("growing.unfit");
-            tracing::debug!(group = %granted.group, "a group of a spread map does not fit its stated range");
+            tracing::warn!(
+                group = %granted.group,
+                "the spread map cannot begin to grow, and takes no backup, until this group has no lease and no key of another range"
+            );
             link.begin_anew();
             link.sleep(UNFIT_PAUSE).await;
             return Ok(());

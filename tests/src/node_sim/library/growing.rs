@@ -294,6 +294,22 @@ impl Counter {
         }
     }
 
+    /// Puts and deletes two keys together, and reads those of some machine: no moment has only one.
+    async fn flip_pair(&self, random: &mut Rng) -> Result<(), MapError> {
+        let pair = |machine| [0, 1].map(|side| LEASED.encode_key(&(side, machine, 0)));
+        for is_there in [true, false] {
+            let change = |batch: Batch, key| if is_there { batch.put(key, "") } else { batch.delete(key) };
+            drop(self.map.commit(pair(self.machine).into_iter().fold(Batch::new(), change)));
+        }
+        let [first, second] = &pair(random.u8(..3));
+        let compare = async |tx: &ringraft::Transaction| {
+            let values = [tx.get(first).await?, tx.get(second).await?];
+            require!(values[0] == values[1], CHECK, "a pair has the values {values:?} at one moment");
+            Ok(())
+        };
+        self.map.transact(compare).await
+    }
+
     /// Sees each count once, in its order. It pauses, and goes on from its stored cursor.
     async fn watch(self, mut random: Rng) -> Result<(), MapError> {
         let own = usize::from(self.machine);
@@ -442,7 +458,7 @@ pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
         let (reader, mut own) = (counter.clone(), random.fork());
         counter.tasks.spawn(async move {
             while !reader.observed().is_over {
-                let _tried_again = reader.compare_rows(&mut own).await;
+                let _tried_again = reader.compare_rows(&mut own).await.and(reader.flip_pair(&mut own).await);
                 reader.pause(own.u64(1..40)).await;
             }
         });
@@ -471,6 +487,7 @@ pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     let mut programs = growing(&mut random, trace, count_boundaries());
     let counter = Counter::of(&mut programs, 0, &Arc::default());
     let (writer, reader) = (counter.clone(), counter.clone());
+    programs.regrouper = None;
     counter.tasks.spawn(async move {
         while !writer.observed().is_over {
             count_boundaries().into_iter().for_each(|key| drop(writer.map.put(key, "")));
@@ -481,6 +498,10 @@ pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     let is_over = (0..150).any(|_| {
         (0..programs.script.world.machines.len())
             .for_each(|machine| programs.script.slow_log(machine, 395_000));
+        for change in [TableChange::Grow, TableChange::SplitAtKey { key: b"d".into(), shards: 2 }] {
+            let node = programs.script.world.machines[0].running().expect("no node stops");
+            ringraft::simulation::order(node, &Command::Table(change));
+        }
         programs.pass(400_000);
         let has_split = programs.script.world.table().is_some_and(|table| table.key_ranges().count() > 1);
         if has_split && !std::mem::replace(&mut is_read, true) {

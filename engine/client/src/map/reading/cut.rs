@@ -1,8 +1,8 @@
 //! A snapshot of a growing map: a *cut*, which is one snapshot of each range, all of one moment.
 //!
 //! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
-//! which counts only if all that it has read so far is unchanged. For its second range that needs no locks: it takes that range alone,
-//! and then has the first one check those reads.
+//! which counts only if all that it has read so far is unchanged. If it has read only keys that are there, its second range needs no locks: it
+//! takes that range alone, and then has the first one check those reads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -133,14 +133,19 @@ impl Cut {
         }))
     }
 
-    /// Leaves its first range for the one that has `more` keys. False: it is beyond that, or the ranges do not allow it.
+    /// Leaves its first range for the one that has `more` keys. False: it is beyond that, or its reads or the ranges do not allow it.
     ///
     /// The check waits for each transaction that holds a key of the reads, so it meets all that the new snapshot has a part of.
     async fn turn_to(&self, more: &[Span], before: &[Piece], reads: &Reads) -> Result<bool, MapError> {
         let (routes, first) = (self.map.1.routes(), before[0].snapshot.route);
         let is_first =
             lock(&self.pieces).left.is_zero() && before.iter().all(|own| own.snapshot.route == first);
-        let Some(second) = routes.of_spans(more).filter(|_| is_first) else { return Ok(false) };
+        // Another key could come and go between the snapshot and the check, which would not show.
+        let are_present = reads.spans.is_empty() && reads.keys.iter().all(|(_, is_there)| *is_there)
+            || machine::mutant!("growing.absence_checked_late");
+        let Some(second) = routes.of_spans(more).filter(|_| is_first && are_present) else {
+            return Ok(false);
+        };
         let Some(held) = self.take_alone(&routes, second).await? else { return Ok(false) };
         let check = Commit::of(Clause::Reads(Box::new(reads.clone()), Priority::New));
         let Ok(query) = request::query::<MapMachine>(Format::Named, &Question::Check(check.into(), 0)) else {
