@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::history::History;
 use super::stored_history::{self, Entries, Item};
-use super::{Head, Runner, Versions};
+use super::{Head, Runner, SavedRunner, Versions};
 use crate::call::changes::{RangePage, within};
 use crate::call::request::Logged;
 use crate::definition::Machine;
-use crate::format::Format;
+use crate::format::{Format, FormatError};
 use crate::state::reserved::Reserved;
 use crate::state::{Arrival, Cutover, Growth, Inflow, Key, Keys, Marks, NotYet, Span, Standing, Writes};
 
@@ -32,6 +32,15 @@ pub fn reply_keys() -> Span {
 /// The key of a part of a value that a transaction sends ahead.
 pub fn piece_key(id: u64, number: u64) -> Vec<u8> {
     Reserved::Piece.key(id, &number.to_key())
+}
+
+/// The version of the range in what [`Runner::save`] has written.
+///
+/// # Errors
+/// The bytes are something else.
+pub fn saved_version(saved: &[u8]) -> Result<u16, FormatError> {
+    let SavedRunner(head, ..) = Format::Named.decode(saved)?;
+    Ok(head.growth.map_or(0, |growth| growth.version))
 }
 
 fn clear_arrived(number: u64, writes: &mut Writes) {

@@ -7,10 +7,12 @@
 //! | `source.rs` | backups and stopped nodes, as the best replica of each group |
 //! | `reading.rs`, `group.rs` | what one of them offers, and one replica |
 //! | `stopped.rs` | the directory of a stopped node |
+//! | `map_ranges.rs` | whether those have the ranges of a growing map |
 //! | `seeding.rs` | a new data directory with those |
 
 pub mod catalog;
 mod group;
+mod map_ranges;
 mod reading;
 pub(crate) mod seeding;
 pub mod setup;

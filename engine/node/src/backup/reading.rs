@@ -43,6 +43,8 @@ pub(super) struct Offer {
     pub(super) has_moved_slots: bool,
     /// That of a growing map.
     pub(super) table: Option<crate::members::Table>,
+    /// The version of a node's table.
+    pub(super) table_version: u64,
     pub(super) groups: Vec<SourceGroup>,
     /// The groups that it has and cannot give, each with the reason.
     pub(super) unusable: Vec<(u32, BackupError)>,

@@ -32,11 +32,8 @@ fn check_groups(source: &Source) -> Result<(), BackupError> {
                 .to_owned(),
         ));
     }
-    if let Some(table) = &source.table {
-        let is_whole = table.ranges.all().all(|id| source.groups.iter().any(|group| group.id == id.0));
-        return is_whole
-            .then_some(())
-            .ok_or_else(|| BackupError::Directory(super::source::ONE_BACKUP.to_owned()));
+    if source.table.is_some() {
+        return Ok(());
     }
     let founded = net::slot::SlotMap::new(u16::try_from(source.group_count.max(1)).map_err(failed)?);
     if source.groups.iter().any(|group| {

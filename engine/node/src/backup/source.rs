@@ -17,9 +17,6 @@ pub use super::reading::{Cut, Reading};
 use super::reading::{Offer, damaged};
 use crate::data_dir::MachineId;
 
-/// Why other sources of a growing map are refused.
-pub(super) const ONE_BACKUP: &str = "a map that has split into ranges is restored from one whole backup, and not from the directories of its nodes";
-
 /// What is restored.
 pub struct Source {
     /// Its description, which the cluster's id follows in reports.
@@ -32,7 +29,7 @@ pub struct Source {
     pub group_count: u32,
     /// Its groups have split or merged.
     pub has_moved_slots: bool,
-    /// The table of a growing map, whose cluster counts as one of a single group.
+    /// The table of a growing map. Its `group_count` is that of the groups that it began with.
     pub(super) table: Option<crate::members::Table>,
     /// The groups, by id.
     pub groups: Vec<SourceGroup>,
@@ -117,11 +114,6 @@ impl Source {
                 dirs[other].display()
             )));
         }
-        if offers.len() > 1
-            && offers.iter().flat_map(|offer| &offer.table).any(crate::members::Table::has_grown)
-        {
-            return Err(BackupError::Directory(ONE_BACKUP.to_owned()));
-        }
         let mut source = Source {
             name: Vec::from_iter(offers.iter().map(|offer| &*offer.name)).join(" and ") + " of cluster",
             cluster: offers[0].cluster.clone(),
@@ -131,7 +123,11 @@ impl Source {
                 .max_by_key(|machine| machine.version),
             group_count: offers.iter().map(|offer| offer.group_count).max().unwrap_or(0),
             has_moved_slots: offers.iter().any(|offer| offer.has_moved_slots),
-            table: offers[0].table.clone(),
+            table: (offers
+                .iter()
+                .filter(|offer| offer.table.is_some())
+                .max_by_key(|offer| offer.table_version))
+            .and_then(|newest| newest.table.clone()),
             groups: Vec::new(),
             notes: Vec::new(),
             reading,
@@ -155,7 +151,13 @@ impl Source {
         source
             .notes
             .extend((dirs.len() > 1).then(|| "a write is missing if only other nodes had it".to_owned()));
-        let is_uneven = dirs.len() > 1 || source.groups.iter().any(|group| group.is_cut || group.is_doubtful);
+        if let Some(table) = &source.table {
+            super::map_ranges::fit(&mut source.groups, table)?;
+        }
+        // The replicas of a stopped node may lag differently.
+        let is_uneven = dirs.len() > 1
+            || source.table.is_some() && is_of_node(&dirs[0])
+            || source.groups.iter().any(|group| group.is_cut || group.is_doubtful);
         source.notes.extend(
             (is_uneven && source.groups.len() > 1)
                 .then(|| "a transaction over several groups may be torn".to_owned()),

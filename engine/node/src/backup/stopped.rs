@@ -85,16 +85,11 @@ impl Offer {
             .flatten()
             .and_then(MachineId::of_program);
         let table = offer.bear(reading, read_table(dir).map_err(damaged))?.flatten();
-        if table.as_ref().is_some_and(crate::members::Table::has_grown) && !reading.checks {
-            return Err(BackupError::Directory(super::source::ONE_BACKUP.to_owned()));
-        }
-        offer.table =
-            table.as_ref().filter(|table| table.bounds.is_some() && !table.has_grown()).and_then(|table| {
-                crate::members::Table::of_ranges(
-                    table.ranges.by_id().map(|range| (range, Vec::new())).collect(),
-                    GroupId(1),
-                )
-            });
+        // A check is of one node, which need not have all ranges.
+        let of_map =
+            table.as_ref().filter(|table| table.bounds.is_some() && !(reading.checks && table.has_grown()));
+        (offer.table, offer.table_version) =
+            of_map.map_or((None, 0), |table| (table.restored(), table.version));
         let mut is_sound = true;
         for shard in 0..identity.shards {
             is_sound &= offer.add_shard(dir, &identity, shard, reading)?;
@@ -117,7 +112,8 @@ impl Offer {
             !table.is_retired(GroupId(group.id))
                 && (is_voter || reading.salvages && group.last().index > Index::ZERO)
         });
-        offer.group_count = offer.groups.iter().map(|group| group.id).fold(identity.groups, u32::max);
+        let of_slots = offer.groups.iter().filter(|_| offer.table.is_none());
+        offer.group_count = of_slots.map(|group| group.id).fold(identity.groups, u32::max);
         offer.has_moved_slots = table.is_some_and(|table| table.version > 0) && offer.table.is_none()
             || offer.group_count > identity.groups;
         let founded = SlotMap::new(u16::try_from(identity.groups).map_err(damaged)?);

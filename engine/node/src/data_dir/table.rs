@@ -39,7 +39,8 @@ impl DataDir {
             let groups = table
                 .groups()
                 .map(|group| (group, table.placing.holds(group, node), table.placing.votes(group, node)));
-            (table.version > 0, table.placing.is_placed(), Vec::from_iter(groups))
+            let of_map = table.bounds.as_ref().map(|_| Vec::from_iter(table.ranges.by_id()));
+            (table.version > 0, table.placing.is_placed(), Vec::from_iter(groups), of_map)
         };
         if stored.age() < table.age() && facts(&stored) != facts(table) {
             let mut bytes = table.encode();

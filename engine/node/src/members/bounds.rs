@@ -84,6 +84,12 @@ impl Table {
         is_sound.then_some(table)
     }
 
+    /// That table for its own ranges, without its move. `None`: it is of no growing map.
+    pub(crate) fn restored(&self) -> Option<Table> {
+        let range = |(group, first): (GroupId, &[u8])| Some((self.ranges.of(group)?, first.to_vec()));
+        Table::of_ranges(self.key_ranges().map(range).collect::<Option<_>>()?, self.last_group())
+    }
+
     /// The groups of a growing map that own keys, each with its first key, ascending.
     pub fn key_ranges(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
         self.ranges.all().filter_map(|group| Some((group, &self.bounds.as_ref()?.get(&group)?[..])))

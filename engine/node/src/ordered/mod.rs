@@ -16,8 +16,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use machine::call::changes::News;
 use machine::call::reading::{front, split};
 use machine::call::{put_sized, request, take, take_sized};
+use machine::run::growing::saved_version;
 use machine::run::{Effect, Halt, Runner, Versions};
 use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk, Writes};
+use net::ranges::RangeVersion;
 use net::steps::{STEP, Step};
 use raft::EntryId;
 use smallvec::SmallVec;
@@ -178,6 +180,14 @@ fn decode_head(mut head: &[u8]) -> Result<HeadParts<'_>, RestoreError> {
         Some((unix_ms, saved, ledger, RangeTombstones::decode(head)?))
     };
     decode().ok_or_else(|| RestoreError::new("the map's head is of an unknown form"))
+}
+
+/// The ledger and the version of the range in the head of a checkpoint.
+pub(crate) fn saved_range(head: &[u8]) -> Result<(Ledger, RangeVersion), RestoreError> {
+    let (_, saved, ledger, _) = decode_head(head)?;
+    let version = ledger.as_ref().map_or(Ok(0), |_| saved_version(saved));
+    let version = version.map_err(|cause| RestoreError::new(format!("the map's head: {cause}")))?;
+    Ok((ledger.unwrap_or_default(), RangeVersion(version)))
 }
 
 impl<M: Machine> Ordered<M> {

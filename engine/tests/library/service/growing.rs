@@ -129,6 +129,64 @@ fn a_backup_is_of_one_moment_and_restores_into_another_cluster() {
 }
 
 #[test]
+fn a_split_map_is_restored_from_a_stopped_node_unless_its_table_is_older() {
+    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<1>());
+    let builder = |name: &str| node(1, &dir.path().join(name), &peers).shards(2);
+    let engine = builder("old").start(Map::machine).unwrap();
+    let (map, data) = (ready(&engine).map().unwrap(), dir.path().join("old/node-1"));
+    wait(engine.grow_map()).unwrap();
+    [10, 20].iter().for_each(|account| split(&engine, &ACCOUNTS.encode_key(account)));
+    wait(engine.backup(dir.path().join("checkpoints"))).unwrap();
+    let older = std::fs::read(data.join("groups")).unwrap();
+    beside_transfers(std::slice::from_ref(&map), || {
+        split(&engine, &ACCOUNTS.encode_key(&30));
+        merge(&engine, 1);
+    });
+    let (ranges, before) = (first_keys(&engine), map.page(.., 99).wait().unwrap());
+    engine.shutdown().unwrap();
+
+    let restored = builder("new").shards(3).restore_from(&data).start(Map::machine).unwrap();
+    assert_eq!(
+        (ready(&restored).map().unwrap().page(.., 99).wait(), first_keys(&restored)),
+        (Ok(before), ranges)
+    );
+    merge(&restored, 1);
+    restored.shutdown().unwrap();
+    std::fs::write(data.join("groups"), older).unwrap();
+    let refusal = builder("third").restore_from(&data).start(Map::machine).unwrap_err().to_string();
+    assert!(
+        refusal.contains("the range of group 1") && refusal.contains("amid a split or a merge"),
+        "{refusal}"
+    );
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn the_ranges_of_a_placed_map_are_restored_from_several_stopped_nodes() {
+    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<5>());
+    let start =
+        |id| node(id, dir.path(), &peers).options(|all| all.replicas = Some(3)).start(Map::machine).unwrap();
+    let nodes = [1, 2, 3, 4, 5].map(start);
+    wait(ready(&nodes[0]).grow_map()).unwrap();
+    split(&nodes[0], b"m");
+    let holders =
+        |group: usize| Vec::from_iter(nodes[0].status().groups[group].config.voters.iter().map(|id| id.0));
+    until(|| holders(1).len() == 3 && holders(2).len() == 3 && holders(1) != holders(2));
+    nodes[0].map().unwrap().commit(Batch::new().put("a", "").put("z", "")).wait().unwrap();
+    let partial = (1..=5).find(|id| !holders(2).contains(id)).unwrap();
+    drop(nodes);
+
+    assert_says(
+        tool(dir.path(), &format!("restore --from node-{partial} --data none --node 1")),
+        "is missing",
+    );
+    let all = String::from_iter((1..=5).map(|id| format!("--from node-{id} ")));
+    tool(dir.path(), &format!("restore {all}--data new/node-1 --node 1 --shards 1")).unwrap();
+    let restored = node(1, &dir.path().join("new"), &peers[..1]).start(Map::machine).unwrap();
+    assert_eq!(ready(&restored).map().unwrap().page(.., 9).wait().unwrap().len(), 2);
+}
+
+#[test]
 fn a_client_forgets_its_routes_when_a_restored_cluster_answers() {
     let (dir, [peer, address]) = (tempfile::tempdir().unwrap(), addresses());
     let builder = |name| node(1, &dir.path().join(name), &[peer]).client(address);
@@ -383,5 +441,5 @@ fn the_tools_split_at_keys_show_them_as_text_and_back_them_up() {
     assert_eq!(ready(&restored).map().unwrap().page(.., 9).wait().unwrap().len(), 3);
     assert_eq!(restored.map_ranges().len(), 3);
     drop(restored);
-    assert_says(tool(dir.path(), "restore --from node-1 --data other --node 1"), "from one whole backup");
+    assert!(tool(dir.path(), "restore --from node-1 --data other --node 1").unwrap().contains("restored"));
 }
