@@ -188,10 +188,10 @@ pub enum RegroupError {
     NoRoom,
     /// The commands of a program's own machine name no keys, and a map splits only after [`grow_map`](crate::Engine::grow_map).
     #[error(
-        "only the groups of start_kv split and merge by slots; a map splits by split_map, after grow_map, or after grow_spread_map if it was founded with several groups"
+        "a map needs grow_map, or grow_spread_map if its cluster has several groups, and then splits by split_map; only the groups of start_kv split and merge by slots"
     )]
     OtherMachine,
-    /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges. This call has changed nothing.
+    /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges.
     #[error("the spread map cannot grow: {0}")]
     Misfit(String),
     /// The cluster's feature level is too low.

@@ -22,7 +22,9 @@ pub enum MapError {
     #[error("a value has {0} bytes, the limit is {VALUE_BYTES_MAX}")]
     ValueTooLong(usize),
     /// The keys of one batch, watch, transaction or snapshot lie in several ranges of a map that is spread. Nothing was changed.
-    #[error("the keys lie in several ranges of the map")]
+    #[error(
+        "the keys lie in several ranges of the map, or it needs all of them: a spread map serves that after grow_spread_map"
+    )]
     SeveralRanges,
     /// As [`WatchError::TooOld`], or a [`Watch`](super::Watch) has met the deletion of a large range. Ask for [`Map::revision`](super::Map::revision), read what there is, and watch after that.
     #[error("what changed up to entry {from} is not known any more")]

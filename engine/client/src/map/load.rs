@@ -60,12 +60,14 @@ impl Map {
         self.load_items(items.map(|(key, value)| Ok((key.into(), value.into())))).await
     }
 
-    /// Sends a sorted batch. Each range of a growing map gets its keys as a batch of its own, since no load is atomic.
+    /// Sends a sorted batch. Each range gets its keys as a batch of its own, since no load is atomic.
     fn send_apart(&self, batch: &Batch) -> Answer<()> {
-        let Some(routes) = Router::of(self.ranges[0].1.group()).map(Router::routes) else {
+        let (ranges, routes) = (self.ranges(), Router::of(self.ranges[0].1.group()).map(Router::routes));
+        if ranges.len() == 1 && routes.is_none() {
             return Answer::new(self.send(batch).map_ok(drop));
-        };
-        let parts = batch.commit.changes.chunk_by(|(one, _), (next, _)| routes.of(one) == routes.of(next));
+        }
+        let place = |key: &[u8]| (range_of(ranges, key), routes.as_ref().map(|routes| routes.of(key)));
+        let parts = batch.commit.changes.chunk_by(|(one, _), (next, _)| place(one) == place(next));
         let commit = |changes: &[_]| Commit { changes: changes.to_vec(), ..Commit::default() };
         let all =
             join_all(parts.map(|changes| self.send(&Batch { commit: commit(changes), ..Batch::new() })));
@@ -76,24 +78,17 @@ impl Map {
         &self,
         items: impl Stream<Item = Result<Item, MapError>>,
     ) -> Result<u64, LoadError> {
-        let mut load = Load {
-            map: self,
-            batch: Batch::new(),
-            bytes: 0,
-            range: 0,
-            under_way: VecDeque::new(),
-            loaded: 0,
-        };
+        let mut load =
+            Load { map: self, batch: Batch::new(), bytes: 0, under_way: VecDeque::new(), loaded: 0 };
         load.run(items).await.map(|()| load.loaded).map_err(|cause| LoadError { loaded: load.loaded, cause })
     }
 }
 
 struct Load<'m> {
     map: &'m Map,
-    /// The batch in the making, its size, and the range of the map that has its keys.
+    /// The batch in the making, and its size.
     batch: Batch,
     bytes: usize,
-    range: usize,
     under_way: VecDeque<(Answer<()>, Batch)>,
     loaded: u64,
 }
@@ -118,14 +113,10 @@ impl Load<'_> {
                     Some(Err(error)) => break Err(error),
                     None => break Ok(()),
                 };
-            let range = range_of(self.map.ranges(), &key);
-            if self.bytes >= BATCH_BYTES
-                || self.batch.commit.changes.len() >= BATCH_KEYS
-                || range != self.range
-            {
+            if self.bytes >= BATCH_BYTES || self.batch.commit.changes.len() >= BATCH_KEYS {
                 self.send((WINDOW * 2 * BATCH_BYTES / self.bytes.max(1)).clamp(1, WINDOW)).await?;
             }
-            (self.bytes, self.range) = (self.bytes + key.len() + value.len(), range);
+            self.bytes += key.len() + value.len();
             self.batch.commit.changes.push((key.into(), Some(value.into())));
         };
         self.send(0).await.and(result)

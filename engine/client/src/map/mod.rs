@@ -23,6 +23,7 @@ mod watch;
 use std::ops::Bound;
 
 use ::machine::{FormatError, KeyRange, VALUE_BYTES_MAX};
+use futures_util::future::OptionFuture;
 use serde_bytes::ByteBuf;
 
 use crate::error::QueryError;
@@ -122,9 +123,13 @@ impl Map {
         &self.ranges[range_of(self.ranges(), key)].1
     }
 
-    /// The group of a map that is not spread.
-    fn whole(&self) -> Result<Handle<MapMachine>, MapError> {
-        if let [(_, group)] = self.ranges() { Ok(group.clone()) } else { Err(MapError::SeveralRanges) }
+    /// The group that stands for all keys, unless the map is spread. An idle client may have to ask whether it still is.
+    fn whole(&self) -> impl Future<Output = Result<Handle<MapMachine>, MapError>> + Send + use<> {
+        let (first, is_whole) = (self.ranges[0].1.clone(), self.ranges().len() == 1);
+        async move {
+            let is_whole = is_whole || Box::pin(Router::finds_growth(first.group())).await;
+            is_whole.then_some(first).ok_or(MapError::SeveralRanges)
+        }
     }
 
     /// The value of a key.
@@ -200,7 +205,10 @@ impl Map {
             Ok((delay, done))
         });
         let error = if batch.commit.needs_dating() { MapError::of_dated } else { MapError::from };
+        // It is not sent after that, since later writes may have passed it. The next such batch is.
+        let asking = matches!(sent, Err(MapError::SeveralRanges)).then(|| Box::pin(self.whole()));
         async move {
+            OptionFuture::from(asking).await;
             let (delay, done) = sent?;
             let result = done.await;
             if let (Some(delay), Ok((_, true))) = (delay, &result) {

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryFutureExt, TryStreamExt};
 use machine::call::changes::Written;
 use machine::{Key, Marks, Table};
 use serde::Serialize;
@@ -76,19 +76,23 @@ impl Map {
     /// Watches the keys with a prefix from the cursor of a snapshot or an update. A cursor from before a restore gives
     /// [`MapError::OtherCluster`].
     pub fn watch_from(&self, prefix: impl AsRef<[u8]>, cursor: &Cursor) -> Updates {
-        Updates::new(self.whole(), prefix.as_ref(), cursor)
+        if let [(_, group)] = self.ranges() {
+            return Updates::new(group.clone(), prefix.as_ref(), cursor);
+        }
+        let (prefix, cursor) = (prefix.as_ref().to_vec(), cursor.clone());
+        let updates = self.whole().map_ok(move |group| Updates::new(group, &prefix, &cursor));
+        Updates(Ok(updates.try_flatten_stream().boxed()))
     }
 }
 
 impl Updates {
     pub(super) fn new(
-        group: Result<Handle<MapMachine>, MapError>,
+        group: Handle<MapMachine>,
         prefix: &[u8],
         &Cursor { floor, revision, ref marks }: &Cursor,
     ) -> Updates {
-        let begun = group.map(|group| (follow(&group, prefix, revision, marks), group));
+        let events = follow(&group, prefix, revision, marks);
         let checked = async move {
-            let (events, group) = begun?;
             loop {
                 match Floor::read(&group).await {
                     Ok(now) if now.token(0) == floor => {

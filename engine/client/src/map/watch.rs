@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryFutureExt};
 use machine::{Marks, Prefix};
 
 use super::keys::{own, span_of};
 use super::machine::{Found, Question};
 use super::ranges::following::{Followed, follow};
-use super::{Answer, Change, Map, MapError, MapMachine, bytes, wrong_answer};
-use crate::error::QueryError;
+use super::{Answer, Change, Map, MapError, MapMachine, Router, bytes, wrong_answer};
+use crate::error::{QueryError, WatchError};
 use crate::group::{Eager, Event, Handle};
 use crate::link::feed::Note;
 use crate::link::lock;
@@ -28,6 +28,8 @@ pub struct Watch {
     events: Option<Eager<Followed>>,
     /// The stream has given the error in `group`.
     has_ended: bool,
+    /// Its prefix spans ranges of a spread map, so it serves only if that has begun to grow.
+    is_parted: bool,
 }
 
 /// How far a watch has given out the changes.
@@ -42,14 +44,27 @@ struct Seen {
 }
 
 impl Seen {
-    fn follow(&self, group: &Handle<MapMachine>, prefix: &[u8]) -> Eager<Followed> {
-        let marks = lock(&self.marks).clone();
-        follow(group, prefix, self.revision.load(Ordering::Relaxed), &marks)
+    fn follow(&self, group: &Handle<MapMachine>, prefix: &[u8], is_parted: bool) -> Eager<Followed> {
+        let (after, marks) = (self.revision.load(Ordering::Relaxed), lock(&self.marks).clone());
+        if !is_parted {
+            return follow(group, prefix, after, &marks);
+        }
+        let (tasks, group, prefix) = (group.group().tasks(), group.clone(), prefix.to_vec());
+        let events = async move {
+            let grows = Router::finds_growth(group.group()).await;
+            grows
+                .then(|| follow(&group, &prefix, after, &marks))
+                .ok_or(WatchError::Read(QueryError::SeveralRanges))
+        };
+        Eager::new(events.try_flatten_stream().boxed(), &tasks)
     }
 
     /// Takes the next item of such a stream.
     fn note(&self, prefix: &[u8], next: Option<Followed>) -> Result<Event, MapError> {
-        let (event, marks) = next.expect("it is not polled after its error")?;
+        let (event, marks) = match next.expect("it is not polled after its error") {
+            Err(WatchError::Read(QueryError::SeveralRanges)) => return Err(MapError::SeveralRanges),
+            next => next?,
+        };
         let (mut event, keys) = (of_program(event)?, || span_of(&Prefix::new(own(prefix))));
         // Programs go on from an event's revision, so it must not pass the changes that other ranges have still to give.
         event.revision = marks.as_ref().map_or(event.revision, |marks| marks.lowest_in(&keys()));
@@ -66,11 +81,11 @@ impl Map {
         // A range that begins within the prefix parts its keys.
         let is_parted =
             self.ranges().iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
-        let group = if is_parted { Err(MapError::SeveralRanges) } else { self.place(&prefix).cloned() };
+        let group = if is_parted { Ok(self.ranges[0].1.clone()) } else { self.place(&prefix).cloned() };
         let seen =
             Arc::new(Seen { revision: after.into(), marks: Mutex::default(), of_ranges: Mutex::default() });
-        let events = group.as_ref().ok().map(|group| seen.follow(group, &prefix));
-        Watch { group, prefix, seen, events, has_ended: false }
+        let events = group.as_ref().ok().map(|group| seen.follow(group, &prefix, is_parted));
+        Watch { group, prefix, seen, events, has_ended: false, is_parted }
     }
 }
 
@@ -90,15 +105,19 @@ impl Watch {
     pub fn changes(&mut self) -> Answer<Vec<Change>> {
         self.events = None;
         let (group, prefix, seen) = (self.group.clone(), self.prefix.clone(), Arc::clone(&self.seen));
+        let is_parted = self.is_parted;
         Answer::new(async move {
             let group = group?;
+            if is_parted && !Router::finds_growth(group.group()).await {
+                return Err(MapError::SeveralRanges);
+            }
             match next_changes(&group, &prefix, &seen.revision).await {
                 Err(MapError::Read(QueryError::SeveralRanges)) => {
                     let next = std::future::poll_fn(|context| {
                         let mut events = lock(&seen.of_ranges);
                         let next = ready!(
                             events
-                                .get_or_insert_with(|| seen.follow(&group, &prefix))
+                                .get_or_insert_with(|| seen.follow(&group, &prefix, false))
                                 .poll_next_unpin(context)
                         );
                         Poll::Ready(seen.note(&prefix, next).inspect_err(|_| *events = None))
@@ -117,8 +136,11 @@ impl Watch {
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Event, MapError>> {
         let group = self.group.as_ref().map_err(MapError::clone)?;
-        let begin =
-            || lock(&self.seen.of_ranges).take().unwrap_or_else(|| self.seen.follow(group, &self.prefix));
+        let begin = || {
+            lock(&self.seen.of_ranges)
+                .take()
+                .unwrap_or_else(|| self.seen.follow(group, &self.prefix, self.is_parted))
+        };
         let next = ready!(self.events.get_or_insert_with(begin).poll_next_unpin(context));
         let next = self.seen.note(&self.prefix, next).inspect_err(|error| self.group = Err(error.clone()));
         Poll::Ready(next)

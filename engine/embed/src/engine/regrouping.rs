@@ -19,8 +19,8 @@ use super::operating::verdict;
 use crate::error::RegroupError;
 use crate::link::NodeLink;
 
-/// How long a call waits for the groups of a spread map to become ranges, and the time between two looks.
-const ADOPTED_WITHIN: Duration = Duration::from_secs(10);
+/// How long a call waits for the cluster to change, and the time between two looks.
+const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_GAP: Duration = Duration::from_millis(5);
 
 impl Engine {
@@ -87,7 +87,8 @@ impl Engine {
     /// [`Engine::grow_map`] for a map of [`Map::spread`], whose groups become its first ranges. The handle states their boundaries.
     /// It must have each group of the cluster once, and group 1 for the lowest keys.
     ///
-    /// No key moves for that, and spread handles go on working. Clients of earlier releases are refused from now on.
+    /// No key moves for that, and spread handles go on working. Clients of earlier releases are refused from now on. Once the map
+    /// grows, a further call changes nothing, whatever its handle.
     ///
     /// # Errors
     /// [`RegroupError::Misfit`] if a group has a key outside of its range, or if another group than the first has a lease or a lock.
@@ -98,7 +99,7 @@ impl Engine {
         let (link, level, stated) =
             (Arc::clone(&self.link), self.await_level(), map.stated_bounds(self.groups()));
         async move {
-            let (directory, tasks) = (&link.directory, link.tasks());
+            let directory = &link.directory;
             level.await?;
             check(&link, &TableChange::State(Bounds::new()))?;
             if directory.table().bounds.is_some() {
@@ -108,28 +109,30 @@ impl Engine {
             if stated.len() == 1 {
                 return regroup(&link, TableChange::Grow).await;
             }
-            let misfit = Router::new(link.clone()).misfit(&stated).await;
-            let misfit = misfit.map_err(|_| RegroupError::Unavailable)?;
-            misfit.map(RegroupError::Misfit).map_or(Ok(()), Err)?;
-            regroup(&link, TableChange::State(stated)).await?;
-            let until = tasks.now() + ADOPTED_WITHIN.max(link.deadline);
-            while directory.table().bounds.is_none() {
-                (tasks.now() < until).then_some(()).ok_or(RegroupError::Unavailable)?;
-                tasks.until(tasks.now() + LOOK_GAP).await;
+            let router = Router::new(link.clone());
+            let misfit = async || router.misfit(&stated).await.map_err(|_| RegroupError::Unavailable);
+            misfit().await?.map(RegroupError::Misfit).map_or(Ok(()), Err)?;
+            regroup(&link, TableChange::State(stated.clone())).await?;
+            if becomes_true(&link, || directory.table().bounds.is_some()).await {
+                return Ok(());
             }
-            Ok(())
+            let pending = |cause| {
+                format!("{cause}. That came during the call, so the map begins to grow once it is mended")
+            };
+            Err(misfit().await?.map(pending).map_or(RegroupError::Unavailable, RegroupError::Misfit))
         }
     }
 
-    /// Waits for the feature level of a new cluster, which reaches that a moment after its start.
+    /// Waits for the feature level of a new or restored cluster, which reaches that a moment after its start.
     fn await_level(&self) -> impl Future<Output = Result<(), RegroupError>> + Send + use<> {
         let is_early = self.running.directory.allows(&GROWING).is_err();
-        let ready = is_early.then(|| self.ready(self.link.deadline));
+        let (link, ready) = (Arc::clone(&self.link), is_early.then(|| self.ready(self.link.deadline)));
         async move {
-            match ready {
-                Some(ready) => ready.await.map_err(|_| RegroupError::Unavailable),
-                None => Ok(()),
+            if let Some(ready) = ready {
+                ready.await.map_err(|_| RegroupError::Unavailable)?;
+                becomes_true(&link, || link.directory.allows(&GROWING).is_ok()).await;
             }
+            Ok(())
         }
     }
 
@@ -146,6 +149,16 @@ impl Engine {
     pub fn map_ranges(&self) -> Vec<(GroupId, Vec<u8>)> {
         self.running.directory.table().key_ranges().map(|(group, first)| (group, first.to_vec())).collect()
     }
+}
+
+/// Waits a while for something to hold, and returns whether it does.
+async fn becomes_true(link: &NodeLink, holds: impl Fn() -> bool) -> bool {
+    let tasks = link.tasks();
+    let until = tasks.now() + CHANGED_WITHIN;
+    while !holds() && tasks.now() < until {
+        tasks.until(tasks.now() + LOOK_GAP).await;
+    }
+    holds()
 }
 
 /// Refuses a change that this cluster cannot make, and returns whether it is of a map.

@@ -28,7 +28,7 @@ fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
         let client = wait(cluster.client().timeout(PATIENCE).connect()).unwrap();
         spread(|id| client.group(id), "m")
     };
-    let (map, idle, observer) = (spread(|id| engine.group(id), "m"), [(); 3].map(|()| remote()), remote());
+    let (map, idle, observer) = (spread(|id| engine.group(id), "m"), [(); 7].map(|()| remote()), remote());
     let once = |map: &Map, value: &str| map.commit(Batch::new().put("z", value).once("an id")).wait();
     wait(map.load(["a", "l", "m", "s"].map(|key| (key, "old")))).unwrap();
     assert_eq!(once(&map, "first"), Ok(true));
@@ -44,6 +44,9 @@ fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
     assert_eq!(wait(engine.grow_map()), Err(RegroupError::OtherMachine));
     assert_eq!(map.commit(Batch::new().put("a", "").put("z", "")).wait(), Err(MapError::SeveralRanges));
 
+    assert_eq!(wait(observer.watch("", 0).recv()), Err(MapError::SeveralRanges));
+    assert_eq!(observer.snapshot().wait().err(), Some(MapError::SeveralRanges));
+
     std::thread::scope(|scope| {
         let elected = scope.spawn(|| elected.wait().unwrap().token);
         assert_eq!([(); 2].map(|()| wait(engine.grow_spread_map(&map))), [Ok(()), Ok(())]);
@@ -55,6 +58,17 @@ fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
         (["", "\0a", "m"].map(Vec::from).into(), "almsz".into())
     );
     assert_eq!(map.commit(Batch::new().put("a", "new").put("s", "new")).wait(), Ok(true));
+    let cursor = map.snapshot().wait().unwrap().cursor();
+    let (mut all, mut updates) =
+        (idle[3].watch("", map.revision().wait().unwrap()), idle[4].watch_from("", &cursor));
+    assert_eq!(wait(idle[5].transact(async |tx| tx.get("a").await)), Ok(Some("new".into())));
+    let across = || idle[6].commit(Batch::new().require("a", "new").put("m", "old")).wait();
+    assert_eq!([across(), across()], [Err(MapError::SeveralRanges), Ok(true)]);
+    let changed = vec![("m".into(), Some("old".into()))];
+    assert_eq!(
+        [wait(all.recv()).unwrap().changes, wait(updates.recv()).unwrap().changes],
+        [changed.clone(), changed]
+    );
     map.put_leased("t", "", &lease).wait().unwrap();
     split(engine, b"p");
     merge(engine, 2);
@@ -95,4 +109,20 @@ fn a_map_that_was_spread_outlives_a_restart_and_a_restore() {
         let map = spread(|id| ready(&engine).group(id), "m");
         assert_eq!((keys(&map), first_keys(&engine).len()), (all.into(), ranges));
     }
+}
+
+#[test]
+fn a_spread_map_loads_keys_of_all_groups_together_and_grows_right_after_a_restore() {
+    let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<1>());
+    let builder = |name: &str| node(1, &dir.path().join(name), &peers).groups(3);
+    let engine = builder("old").start(Map::machine).unwrap();
+    let map = spread(|id| ready(&engine).group(id), "m");
+    wait(map.load((0..2000).map(|number| (format!("{}{number}", ["a", "z"][number % 2]), "")))).unwrap();
+    assert!(map.revision_beside("z").wait().unwrap() < 50);
+    wait(engine.backup(dir.path().join("backup"))).unwrap();
+    engine.shutdown().unwrap();
+    let engine = builder("new").restore_from(dir.path().join("backup")).start(Map::machine).unwrap();
+    let map = spread(|id| ready(&engine).group(id), "m");
+    assert_eq!(wait(engine.grow_spread_map(&map)), Ok(()));
+    assert_eq!(map.page("a".., 9999).wait().unwrap().len(), 2000);
 }

@@ -186,6 +186,16 @@ impl Router {
             .is_some_and(|router| !router.routes().is_unchanged() || router.0.link.has_grown_map())
     }
 
+    /// The same after asking the cluster, if only that can tell.
+    pub(in crate::map) async fn finds_growth(group: &Group) -> bool {
+        if let Some(router) =
+            group.link_as::<Router>().filter(|router| router.0.link.has_growing_map().is_none())
+        {
+            let _refused_unless_it_grows = router.refresh(&mut Duration::default()).await;
+        }
+        Router::has_grown(group)
+    }
+
     pub(in crate::map) fn routes(&self) -> Arc<Routes> {
         Arc::clone(&lock(&self.0.state).routes)
     }

@@ -88,7 +88,7 @@ impl Map {
         let group = self.whole();
         Answer::new(async move {
             Ok(Snapshot(Reader {
-                source: Arc::new(Source::open(group?, age, Scope::All).await?),
+                source: Arc::new(Source::open(group.await?, age, Scope::All).await?),
                 draft: None,
             }))
         })
@@ -103,7 +103,7 @@ impl Snapshot {
 
     /// Every change under a prefix that it does not have.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> Updates {
-        Updates::new(Ok(self.source.group.clone()), prefix.as_ref(), &self.source.cursor())
+        Updates::new(self.source.group.clone(), prefix.as_ref(), &self.source.cursor())
     }
 }
 

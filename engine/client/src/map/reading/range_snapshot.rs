@@ -73,12 +73,11 @@ impl RangeSnapshot {
 
     /// The same keys in the follower of this process, if that has offered their very revision. They then outlive the leader.
     pub(super) async fn at_follower(self, at_least: Option<AwaitedSnapshot>) -> RangeSnapshot {
-        let (route, hold) = (self.route, self.hold);
-        let awaited = at_least.as_ref().and_then(|at_least| at_least(hold.revision));
+        let (route, hold, is_any) =
+            (self.route, self.hold, machine::mutant!("growing.follower_at_any_revision"));
+        let awaited = at_least.as_ref().and_then(|at_least| at_least(if is_any { 0 } else { hold.revision }));
         match OptionFuture::from(awaited).await.flatten() {
-            Some((revision, keys))
-                if revision == hold.revision || machine::mutant!("growing.follower_is_later") =>
-            {
+            Some((revision, keys)) if revision == hold.revision || is_any => {
                 RangeSnapshot { route, hold, place: Place::Here(keys) }
             }
             _ => self,

@@ -85,8 +85,8 @@ impl Map {
     }
 
     pub(super) fn begin_with(&self, scope: Scope) -> Answer<Transaction> {
-        let contender = self.whole().map(|group| Contender::new(group, self.queues.clone(), scope));
-        Answer::new(async move { Transaction::begin(contender?).await })
+        let (group, queues) = (self.whole(), self.queues.clone());
+        Answer::new(async move { Transaction::begin(Contender::new(group.await?, queues, scope)).await })
     }
 }
 
