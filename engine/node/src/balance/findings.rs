@@ -16,6 +16,8 @@ use crate::members::Placing;
 
 /// A shard is too busy from this share of the time on, in thousandths.
 const BUSY_MIN: u16 = 700;
+/// A range of a map splits along with a too busy one from this share on, since it would be the next to hold the programs back.
+const NEXT_BUSY_MIN: u16 = 500;
 /// Two shards are quiet up to this share of the time together.
 const QUIET_MAX: u16 = BUSY_MIN / 2;
 /// The room that another core needs, in percent of what the busy shard uses. It is to take half of the work, at a higher cost.
@@ -173,18 +175,20 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     }
     work.values_mut().for_each(|work| *work /= 2);
     let survey = Survey { facts, work };
+    let busy_min = if facts.slots == Slots::Shares { NEXT_BUSY_MIN } else { BUSY_MIN };
     let mut busy = Vec::from_iter(facts.loads.iter().flat_map(|(node, load)| {
         (0..)
             .zip(&load.cores)
-            .filter(|(_, core)| core.busy >= BUSY_MIN)
+            .filter(move |(_, core)| core.busy >= busy_min)
             .map(move |(shard, core)| (core.busy, *node, shard, load))
     }));
     busy.sort_by_key(|(busy, ..)| std::cmp::Reverse(*busy));
     let groups = Vec::from_iter(facts.ranges.all());
     // The splits of a map come as one wave, in which each needs a shard of its own.
     let mut targets = BTreeMap::new();
-    let of_busy = busy.into_iter().filter_map(|(_, node, shard, load)| {
+    let of_busy = busy.into_iter().filter_map(|(busy, node, shard, load)| {
         let finding = survey.of_busy_shard(node, shard, &load.cores, &targets)?;
+        (busy >= BUSY_MIN || finding.is_move() && !targets.is_empty()).then_some(())?;
         if let Finding::Split { group, shard, slots: Slots::Shares, .. } = finding {
             targets.entry(group).or_insert(shard);
         }

@@ -159,6 +159,20 @@ fn a_saturated_map_reaches_eight_shards_within_a_minute_and_a_lighter_load_takes
 }
 
 #[test]
+fn a_range_that_is_half_busy_splits_only_along_with_one_that_is_too_busy() {
+    for (rates, ranges) in [([95_000, 60_000], 4), ([65_000, 60_000], 2), ([95_000, 40_000], 3)] {
+        let halves =
+            spread(2 * rates[0]).into_iter().take(128).chain(spread(2 * rates[1]).into_iter().skip(128));
+        let mut model = Model::new(8, halves.collect());
+        for change in [TableChange::Grow, TableChange::SplitAtKey { key: vec![1], shards: 8 }] {
+            model.members.carry_out(1, Command::Table(change));
+        }
+        model.pass(120);
+        assert_eq!(model.table().ranges.groups(), ranges, "{rates:?}");
+    }
+}
+
+#[test]
 fn a_wave_that_lowers_the_rate_is_undone_as_a_whole() {
     let mut model = Model::new(8, Vec::new());
     model.members.carry_out(1, Command::Table(TableChange::Grow));
