@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use machine::call::token_floor;
 use net::ranges::RangeVersion;
 use net::steps::{Step, TransactionId, decode_groups};
 use raft::{EntryKind, GroupId};
@@ -12,6 +13,7 @@ use snapshot::Merge;
 use super::BackupError;
 use super::group::{SourceGroup, entries};
 use super::reading::damaged;
+use super::source::Source;
 use crate::app::HEAD_KEY;
 use crate::members::{Table, key_text};
 use crate::moves::CUTOVER;
@@ -88,14 +90,31 @@ impl Outline {
     }
 }
 
-/// Keeps the replicas of a table's ranges, and refuses them unless each has just the keys that the table says.
-pub(super) fn fit(groups: &mut Vec<SourceGroup>, table: &Table) -> Result<(), BackupError> {
+/// Keeps the replicas of a map's ranges, and refuses them unless each has just the keys that the table says. A check takes what there is.
+pub(super) fn fit(
+    Source { table, groups, machine, notes, reading, .. }: &mut Source,
+) -> Result<(), BackupError> {
+    if reading.checks || machine.as_ref().is_none_or(|machine| machine.name != token_floor::MACHINE) {
+        return Ok(());
+    }
+    let notes = String::from_iter(notes.iter().map(|note| format!("; {note}")));
+    let Some(table) = table else {
+        // Only a reader that salvages goes on without a table that is damaged.
+        let is_range =
+            |group: &SourceGroup| Outline::of(group).is_ok_and(|own| own.version != RangeVersion::FIRST);
+        return match reading.salvages && groups.iter().any(is_range) {
+            true => {
+                Err(damaged(format!("the map has split, and no source has the table of its ranges{notes}")))
+            }
+            false => Ok(()),
+        };
+    };
     groups.retain(|group| table.has(GroupId(group.id)));
     for (id, first) in table.key_ranges() {
         let refusal = |cause: &str| {
             BackupError::Directory(format!(
                 "the range of group {id}, which begins at the key \"{}\", {cause}: give `ringraft restore` the \
-                directories of further nodes, each with `--from`, or take a backup",
+                directories of further nodes, each with `--from`, or take a backup{notes}",
                 key_text(first)
             ))
         };

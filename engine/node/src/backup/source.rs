@@ -13,6 +13,7 @@ use runtime::DirLock;
 use super::BackupError;
 use super::catalog::{Catalog, CatalogError, gaps, slots_text};
 pub use super::group::{SourceGroup, entries};
+use super::map_ranges;
 pub use super::reading::{Cut, Reading};
 use super::reading::{Offer, damaged};
 use crate::data_dir::MachineId;
@@ -114,6 +115,10 @@ impl Source {
                 dirs[other].display()
             )));
         }
+        let newest =
+            offers.iter().filter(|offer| offer.table.is_some()).max_by_key(|offer| offer.table_version);
+        // The table of a growing map stands for all sources.
+        let counted = || offers.iter().filter(|offer| newest.is_none() || offer.table.is_some());
         let mut source = Source {
             name: Vec::from_iter(offers.iter().map(|offer| &*offer.name)).join(" and ") + " of cluster",
             cluster: offers[0].cluster.clone(),
@@ -121,13 +126,9 @@ impl Source {
                 .iter()
                 .filter_map(|offer| offer.machine.clone())
                 .max_by_key(|machine| machine.version),
-            group_count: offers.iter().map(|offer| offer.group_count).max().unwrap_or(0),
-            has_moved_slots: offers.iter().any(|offer| offer.has_moved_slots),
-            table: (offers
-                .iter()
-                .filter(|offer| offer.table.is_some())
-                .max_by_key(|offer| offer.table_version))
-            .and_then(|newest| newest.table.clone()),
+            group_count: counted().map(|offer| offer.group_count).max().unwrap_or(0),
+            has_moved_slots: counted().any(|offer| offer.has_moved_slots),
+            table: newest.and_then(|offer| offer.table.clone()),
             groups: Vec::new(),
             notes: Vec::new(),
             reading,
@@ -151,9 +152,7 @@ impl Source {
         source
             .notes
             .extend((dirs.len() > 1).then(|| "a write is missing if only other nodes had it".to_owned()));
-        if let Some(table) = &source.table {
-            super::map_ranges::fit(&mut source.groups, table)?;
-        }
+        map_ranges::fit(&mut source)?;
         // The replicas of a stopped node may lag differently.
         let is_uneven = dirs.len() > 1
             || source.table.is_some() && is_of_node(&dirs[0])

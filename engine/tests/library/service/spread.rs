@@ -111,6 +111,20 @@ fn a_map_that_was_spread_outlives_a_restart_and_a_restore() {
     }
 }
 
+#[cfg(feature = "cli")]
+#[test]
+fn ranges_whose_table_is_damaged_are_not_salvaged_as_a_spread_map() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = node(1, dir.path(), &addresses::<1>()).groups(3).start(Map::machine).unwrap();
+    wait(engine.grow_spread_map(&spread(|id| ready(&engine).group(id), "m"))).unwrap();
+    engine.shutdown().unwrap();
+    std::fs::write(dir.path().join("node-1/groups"), "damaged").unwrap();
+    assert_says(
+        tool(dir.path(), "restore --from node-1 --salvage --data new --node 1"),
+        "the table of its ranges",
+    );
+}
+
 #[test]
 fn a_spread_map_loads_keys_of_all_groups_together_and_grows_right_after_a_restore() {
     let (dir, peers) = (tempfile::tempdir().unwrap(), addresses::<1>());
