@@ -127,7 +127,7 @@ impl Map {
     fn whole(&self) -> impl Future<Output = Result<Handle<MapMachine>, MapError>> + Send + use<> {
         let (first, is_whole) = (self.ranges[0].1.clone(), self.ranges().len() == 1);
         async move {
-            let is_whole = is_whole || Box::pin(Router::finds_growth(first.group())).await;
+            let is_whole = is_whole || Box::pin(Router::finds_growth(first.group())).await?;
             is_whole.then_some(first).ok_or(MapError::SeveralRanges)
         }
     }

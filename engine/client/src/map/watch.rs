@@ -51,7 +51,12 @@ impl Seen {
         }
         let (tasks, group, prefix) = (group.group().tasks(), group.clone(), prefix.to_vec());
         let events = async move {
-            let grows = Router::finds_growth(group.group()).await;
+            let grows = loop {
+                match Router::finds_growth(group.group()).await {
+                    Err(error) if error.is_retryable() => group.group().tasks().back_off().await,
+                    found => break found?,
+                }
+            };
             grows
                 .then(|| follow(&group, &prefix, after, &marks))
                 .ok_or(WatchError::Read(QueryError::SeveralRanges))
@@ -108,7 +113,7 @@ impl Watch {
         let is_parted = self.is_parted;
         Answer::new(async move {
             let group = group?;
-            if is_parted && !Router::finds_growth(group.group()).await {
+            if is_parted && !Router::finds_growth(group.group()).await? {
                 return Err(MapError::SeveralRanges);
             }
             match next_changes(&group, &prefix, &seen.revision).await {

@@ -154,7 +154,7 @@ impl Engine {
 /// Waits a while for something to hold, and returns whether it does.
 async fn becomes_true(link: &NodeLink, holds: impl Fn() -> bool) -> bool {
     let tasks = link.tasks();
-    let until = tasks.now() + CHANGED_WITHIN;
+    let until = tasks.now() + CHANGED_WITHIN.max(link.deadline);
     while !holds() && tasks.now() < until {
         tasks.until(tasks.now() + LOOK_GAP).await;
     }

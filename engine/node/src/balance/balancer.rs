@@ -305,7 +305,9 @@ impl Balancer {
         let can_be_done = |lasting: &Lasting| {
             is_on && lasting.due <= now && lasting.finding.is_move() && !rests(lasting.finding)
         };
-        let Some(place) = self.findings.iter().position(can_be_done) else {
+        let Some(place) =
+            self.findings.iter().position(|lasting| can_be_done(lasting) && !lasting.finding.only_follows())
+        else {
             let is_advice = |lasting: &&mut Lasting| {
                 lasting.due <= now && !matches!(lasting.finding, Finding::Merge { .. })
             };

@@ -106,6 +106,13 @@ pub(crate) enum Finding {
     },
 }
 
+impl Finding {
+    /// Whether it is of a range that splits only along with a too busy one.
+    pub(super) fn only_follows(&self) -> bool {
+        matches!(self, Finding::Split { strain: Strain::Busy { percent, .. }, .. } if *percent < BUSY_MIN / 10)
+    }
+}
+
 /// The work that falls on some slots.
 struct Work {
     slots: Range<u16>,

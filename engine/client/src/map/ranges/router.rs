@@ -187,13 +187,31 @@ impl Router {
     }
 
     /// The same after asking the cluster, if only that can tell.
-    pub(in crate::map) async fn finds_growth(group: &Group) -> bool {
-        if let Some(router) =
-            group.link_as::<Router>().filter(|router| router.0.link.has_growing_map().is_none())
-        {
-            let _refused_unless_it_grows = router.refresh(&mut Duration::default()).await;
+    pub(in crate::map) async fn finds_growth(group: &Group) -> Result<bool, QueryError> {
+        let is_open =
+            |router: &&Router| router.0.link.has_growing_map().is_none() && !Router::has_grown(group);
+        if let Some(router) = group.link_as::<Router>().filter(is_open) {
+            let (epoch, answer) =
+                (router.0.link.epoch(), router.send(Err(HOME), false, Ask::Routes.encode()));
+            match answer.await {
+                // A node of release 0.3.0 knows no such question.
+                Some((Outcome::NotKnown, _)) => {}
+                answer => {
+                    let (_, routes) =
+                        reply::decode::<Routes>(Format::Named, &query_result(answer)?).map_err(no_answer)?;
+                    router.adopt(routes.in_epoch(epoch));
+                }
+            }
         }
-        Router::has_grown(group)
+        Ok(Router::has_grown(group))
+    }
+
+    /// Takes routes, unless it has newer ones.
+    fn adopt(&self, new: Routes) {
+        let routes = &mut lock(&self.0.state).routes;
+        if new.age() > routes.age() {
+            *routes = Arc::new(new);
+        }
     }
 
     pub(in crate::map) fn routes(&self) -> Arc<Routes> {
@@ -267,10 +285,7 @@ impl Router {
         *pause = (2 * *pause).clamp(PAUSES[0], PAUSES[1]);
         let epoch = self.0.link.epoch();
         if let Some((_, new)) = self.ask::<Routes>(Err(HOME), Ask::Routes.encode()).await? {
-            let (new, routes) = (new.in_epoch(epoch), &mut lock(&self.0.state).routes);
-            if new.age() > routes.age() {
-                *routes = Arc::new(new);
-            }
+            self.adopt(new.in_epoch(epoch));
         }
         Ok(())
     }
