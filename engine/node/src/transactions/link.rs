@@ -15,8 +15,10 @@ use runtime::SocketId;
 use super::coordinator::Coordinator;
 use crate::request::{Outcome, Purpose, ReplyTo, Sponsor, Ticket};
 
-/// The bounds of [`Link::patience`].
-const PATIENCE: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+/// The first [`Link::patience`].
+const PATIENCE_MIN: Duration = Duration::from_millis(200);
+/// A slow round raises it to this at most, or else doubles it. So one outage does not make the next wait as long.
+const PATIENCE_LEAP_MAX: Duration = Duration::from_secs(1);
 
 /// A transaction renews its grants this often, so that they do not lapse.
 const RENEWAL: Duration = Duration::from_millis(250);
@@ -110,9 +112,9 @@ pub struct Link {
     renewed_at: Cell<Time>,
     /// The groups at which this attempt has failed, or has waited too long for a lock.
     pub hindering: RefCell<Vec<GroupId>>,
-    /// When its last round of Locks began, and the longest such round that was granted too late.
+    /// When its last round of Locks began.
     locked_at: Cell<Time>,
-    slowest: Cell<Duration>,
+    patience: Cell<Duration>,
     /// An entry of this attempt may be in a log.
     has_written: Cell<bool>,
     /// From its Commits on: its only connection, if that may not want to hear of its own changes.
@@ -144,7 +146,7 @@ impl Link {
             renewed_at: coordinator.now.clone(),
             hindering: RefCell::default(),
             locked_at: Cell::default(),
-            slowest: Cell::default(),
+            patience: Cell::new(PATIENCE_MIN),
             has_written: Cell::new(false),
             writer: Cell::new(SocketId::NONE),
             has_answered: Cell::new(false),
@@ -324,8 +326,7 @@ impl Link {
     /// How long to wait for the next locks while others are held. It grows after a slow round, since a group with a longer queue
     /// could never be locked beside another.
     pub fn patience(&self) -> Duration {
-        runtime::mutant!("locks.patience_stays" => self.slowest.take());
-        (2 * self.slowest.get()).clamp(PATIENCE[0], PATIENCE[1])
+        if runtime::mutant!("locks.patience_stays") { PATIENCE_MIN } else { self.patience.get() }
     }
 
     /// Gives the grants back, and so proves that all have held until now.
@@ -354,7 +355,9 @@ impl Link {
                 if let Err(trouble) = self.consent().await {
                     return trouble;
                 }
-                self.slowest.update(|slowest| slowest.max(self.now().saturating_sub(self.locked_at.get())));
+                let needed = 2 * self.now().saturating_sub(self.locked_at.get());
+                let times = if runtime::mutant!("locks.patience_is_bounded") { 1 } else { 2 };
+                self.patience.update(|last| needed.clamp(last, PATIENCE_LEAP_MAX.max(times * last)));
                 return Trouble::Lost;
             }
         }
