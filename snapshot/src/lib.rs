@@ -44,7 +44,7 @@ pub use cache::blocks::{BlockCache, Load};
 pub use cache::lookups::{Attempts, Lookups, NotYet, PausedLook};
 pub use cache::pager::Pager;
 pub use compaction::error::FlushError;
-pub use compaction::extract::{Extract, ExtractTerms, HeldCheckpoint, Sieve};
+pub use compaction::extract::{Extract, ExtractTerms, HeldCheckpoint, KeySpan, Sieve};
 pub use compaction::merge::{Located, Merge, runs_of};
 pub use compaction::output::{Rest, SLICE_BYTES};
 pub use compaction::policy::{Form, Merges, Reach, pressure_of, room_to_merge, sizes_of};

@@ -97,6 +97,10 @@ pub trait Machine: 'static {
         Vec::new()
     }
 
+    /// The first byte of all [companions](Machine::companion). The value of each is the program's key that it belongs to.
+    #[doc(hidden)]
+    const COMPANIONS: Option<u8> = None;
+
     /// The item outside of those spans that belongs to one within.
     #[doc(hidden)]
     fn companion(_key: &[u8], _value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {

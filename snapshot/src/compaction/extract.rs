@@ -1,5 +1,7 @@
 //! An extract: the items of a checkpoint that a sieve keeps, written as the first checkpoint of another group.
 
+use std::collections::VecDeque;
+
 use raft::{EntryId, GroupId, Index};
 use runtime::Disk;
 
@@ -15,8 +17,16 @@ use crate::format::tombstones::is_deleted;
 /// A slice also ends when it has passed over this many bytes.
 const PASSED_BYTES_MAX: usize = 4 * SLICE_BYTES;
 
+/// The keys from the first one up to the second, or to the end.
+pub type KeySpan = (Vec<u8>, Option<Vec<u8>>);
+
 /// Chooses the items of an extract, and makes its head.
 pub trait Sieve {
+    /// The keys that it wants to see, ascending and with the head. No others are read.
+    fn spans(&self) -> Vec<KeySpan> {
+        vec![(Vec::new(), None)]
+    }
+
     /// Whether the extract has an item, whose file stands at the entry `file`. Items come in the order of their keys. The first one is
     /// the head, which is never kept.
     fn keeps(&mut self, item: Item<'_>, file: Index) -> bool;
@@ -59,6 +69,8 @@ pub struct Extract<D: Disk> {
     folder: Folder<D>,
     terms: ExtractTerms,
     source: HeldCheckpoint,
+    /// Those of the sieve that are still to be read. The merge is in the first.
+    spans: VecDeque<KeySpan>,
     merge: Option<Merge<D>>,
     sieve: Box<dyn Sieve>,
     output: Option<Output<D>>,
@@ -77,6 +89,7 @@ impl<D: Disk> Extract<D> {
             folder: folder.clone(),
             terms,
             source,
+            spans: sieve.spans().into(),
             merge: None,
             sieve,
             output: None,
@@ -89,13 +102,23 @@ impl<D: Disk> Extract<D> {
     /// # Errors
     /// [`FlushError`].
     pub async fn write_slice(&mut self) -> Result<Option<usize>, FlushError> {
+        let Some((start, end)) = self.spans.front().cloned() else { return Ok(None) };
         let mut merge = match self.merge.take() {
             Some(merge) => merge,
-            None => Merge::open(self.folder.disk(), std::mem::take(&mut self.source.runs), b"").await?,
+            None => Merge::open(self.folder.disk(), self.source.runs.clone(), &start).await?,
         };
         let (mut kept_bytes, mut passed_bytes, mut room) = (0, 0, Room::More);
-        while room == Room::More && kept_bytes < SLICE_BYTES && passed_bytes < PASSED_BYTES_MAX {
-            let Some((item, file)) = merge.peek_with_file().await? else { return Ok(None) };
+        loop {
+            if room != Room::More || kept_bytes >= SLICE_BYTES || passed_bytes >= PASSED_BYTES_MAX {
+                self.merge = Some(merge);
+                break;
+            }
+            let next = merge.peek_with_file().await?;
+            let Some((item, file)) = next.filter(|(item, _)| end.as_deref().is_none_or(|end| item.key < end))
+            else {
+                self.spans.pop_front();
+                break;
+            };
             let bytes = item.key.len() + item.value.len();
             if !is_deleted(item.value) && self.sieve.keeps(item, file) {
                 let output = match &mut self.output {
@@ -109,7 +132,6 @@ impl<D: Disk> Extract<D> {
             }
             merge.pass();
         }
-        self.merge = Some(merge);
         if let Some(output) = &mut self.output {
             output.flush().await?;
             if output.builder.stored_bytes() >= self.terms.file_bytes {

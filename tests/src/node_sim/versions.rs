@@ -172,9 +172,9 @@ impl<A: App> App for Versioned<A> {
     fn sieve(
         &self,
         id: net::steps::TransactionId,
-        slots: std::ops::Range<u16>,
+        moving: ringraft::simulation::Moving,
     ) -> Option<Box<dyn snapshot::Sieve>> {
-        self.machine.sieve(id, slots)
+        self.machine.sieve(id, moving)
     }
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {

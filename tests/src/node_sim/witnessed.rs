@@ -254,11 +254,11 @@ impl<S: App> App for Witnessed<S> {
     fn sieve(
         &self,
         id: net::steps::TransactionId,
-        slots: std::ops::Range<u16>,
+        moving: ringraft::simulation::Moving,
     ) -> Option<Box<dyn snapshot::Sieve>> {
         // All keys of an extract are hidden, so it restores as an empty state.
         LEDGER.with_borrow_mut(|ledger| ledger.digests.insert((self.group, 0), self.last));
-        self.machine.sieve(id, slots)
+        self.machine.sieve(id, moving)
     }
 
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {

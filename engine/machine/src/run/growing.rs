@@ -59,6 +59,15 @@ impl Growth {
 }
 
 impl Head {
+    /// That of a group which becomes a range with these keys at an entry.
+    fn grown(&self, keys: Span, inflow: Option<Inflow>, index: u64, version: u32) -> Head {
+        let (version, format) = (Some(version), Format::Named);
+        let dating =
+            Logged { format, is_tick: false, is_dated: true, unix_ms: 0, version, id: None, body: &[] };
+        let growth = Growth { keys, version: 0, changed_at: 0, inflow, arrivals: vec![], drawn: 0 };
+        Head { growth: Some(Arc::new(growth)), ..self.after(index, &dating) }
+    }
+
     /// Drops the arrivals that are older than all of the group's own history.
     pub(super) fn forget_arrivals(&mut self, writes: &mut Writes) {
         let (forgotten, Some(growth)) = (self.history.forgotten(), &mut self.growth) else { return };
@@ -83,13 +92,13 @@ impl<M: Machine> Runner<M> {
     /// Makes the group a range with these keys, unless it is one. `index` is that of the entry.
     pub fn begin_growth(&mut self, keys: Span, index: u64, versions: Versions) {
         if self.head.growth.is_none() {
-            let (version, format) = (Some(self.version(versions)), Format::Named);
-            let dating =
-                Logged { format, is_tick: false, is_dated: true, unix_ms: 0, version, id: None, body: &[] };
-            self.head = self.head.after(index, &dating);
-            let growth = Growth { keys, version: 0, changed_at: 0, inflow: None, arrivals: vec![], drawn: 0 };
-            self.head.growth = Some(Arc::new(growth));
+            self.head = self.head.grown(keys, None, index, self.version(versions));
         }
+    }
+
+    /// What an empty runner would [save](Runner::save) if the keys of a move had come with its first entry.
+    pub fn saved_with(&self, inflow: Inflow, versions: Versions) -> Vec<u8> {
+        self.save_as(&self.head.grown(Span::NONE, Some(inflow), 1, self.version(versions)))
     }
 
     /// How it stands. `forgotten` is that of its export.

@@ -413,7 +413,11 @@ impl<M: Machine> Runner<M> {
 
     /// Encodes the state for a checkpoint. It is empty while the time is all of it, as in release 0.2.0.
     pub fn save(&self) -> Vec<u8> {
-        let (Runner { head, audit, tail, .. }, mut bytes) = (self, Vec::new());
+        self.save_as(&self.head)
+    }
+
+    fn save_as(&self, head: &Head) -> Vec<u8> {
+        let (Runner { audit, tail, .. }, mut bytes) = (self, Vec::new());
         let written = match (head.version, head.dating) {
             (None, _) => Ok(()),
             (_, None) => Format::Named.encode(&(head, audit), &mut bytes),

@@ -39,6 +39,7 @@ use snapshot::{Attempts, Lookups, Maintenance, Progress, Sieve, caught};
 
 use crate::base::level::Level;
 use crate::base::serial::Serial;
+use crate::members::Moving;
 use rounds::{RoundBundle, Shares};
 use traffic::Traffic;
 
@@ -143,8 +144,8 @@ pub trait App: Storage + 'static {
         None
     }
 
-    /// The sieve with which a split extracts the keys of some slots. They are to arrive in the step `id`.
-    fn sieve(&self, _id: TransactionId, _slots: Range<u16>) -> Option<Box<dyn Sieve>> {
+    /// The sieve with which a split extracts its keys. They are to arrive in the step `id`.
+    fn sieve(&self, _id: TransactionId, _moving: Moving) -> Option<Box<dyn Sieve>> {
         None
     }
 

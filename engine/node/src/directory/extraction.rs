@@ -6,11 +6,12 @@ use net::steps::TransactionId;
 use raft::Index;
 use snapshot::{Encoding, HeldCheckpoint};
 
-use crate::members::MoveOrder;
+use crate::members::{MoveOrder, Moving};
 
 /// What a mover shares with the stores of the two groups. It ends with the mover's step.
 pub(crate) struct Extraction {
     pub(crate) order: MoveOrder,
+    pub(crate) moving: Moving,
     /// The id of the step, in which the keys arrive.
     pub(crate) id: TransactionId,
     stage: Mutex<Stage>,
@@ -35,8 +36,8 @@ pub(crate) enum Stage {
 }
 
 impl Extraction {
-    pub(crate) fn new(order: MoveOrder, id: TransactionId) -> Extraction {
-        Extraction { order, id, stage: Stage::Surveying.into() }
+    pub(crate) fn new(order: MoveOrder, moving: Moving, id: TransactionId) -> Extraction {
+        Extraction { order, moving, id, stage: Stage::Surveying.into() }
     }
 
     pub(crate) fn stage(&self) -> MutexGuard<'_, Stage> {

@@ -100,6 +100,12 @@ impl Table {
         self.key_ranges().take_while(|(_, first)| *first <= key).last().map(|(group, _)| group)
     }
 
+    /// The first slot of a new group that begins at a key. `None`: the key's group has no slot to give.
+    pub(super) fn slot_for(&self, key: &[u8]) -> Option<u16> {
+        let slots = self.ranges.slots(self.group_of_key(key)?);
+        (slots.len() > 1).then(|| slots.start.midpoint(slots.end))
+    }
+
     /// The keys of the order: those of the upper group, which is the new one of a split and the one that a merge empties.
     pub fn moving_keys(&self) -> Option<Span> {
         let (order, bounds) = self.order.as_ref().zip(self.bounds.as_ref())?;
@@ -142,14 +148,8 @@ impl Table {
                     return Err(Verdict::Done);
                 }
                 self.order.is_none().then_some(()).ok_or(Verdict::Busy)?;
-                let slots = self.ranges.slots(self.group_of_key(key).ok_or(Verdict::Outdated)?);
-                (slots.len() > 1).then_some(()).ok_or(Verdict::TooManyGroups)?;
-                let split = TableChange::Split {
-                    founded: 1,
-                    at: slots.start.midpoint(slots.end),
-                    shards: *shards,
-                    shard: None,
-                };
+                let at = self.slot_for(key).ok_or(Verdict::TooManyGroups)?;
+                let split = TableChange::Split { founded: 1, at, shards: *shards, shard: None };
                 self.changed(&split, founders)?.with_bound(key)
             }
             (TableChange::Bound { group, key }, Some(bounds))

@@ -115,9 +115,10 @@ fn put_disk(out: &mut Vec<u8>, kind: u8, node: NodeId, incarnation: u64) {
 }
 
 impl Command {
-    /// The first slot of the new group, if the command is a split that names no extractor.
-    pub(crate) fn splits_at(&self) -> Option<u16> {
+    /// The first slot of the new group in a table, if the command is a split that names no extractor.
+    pub(crate) fn splits_at(&self, table: &super::Table) -> Option<u16> {
         match *self {
+            Command::Table(TableChange::SplitAtKey { ref key, .. }) => table.slot_for(key),
             Command::Table(TableChange::Split { at, .. })
             | Command::Placing { change: PlacingChange::Split { at, .. }, .. } => Some(at),
             _ => None,
@@ -202,7 +203,12 @@ impl Command {
             return Command::decode_plain(bytes);
         };
         let (extractor, split) = (fields.node()?, Box::new(Command::decode_plain(fields.0)?));
-        split.splits_at().map(|_| Command::SplitByFiles { extractor, split }).ok_or(Malformed)
+        let is_split = matches!(
+            *split,
+            Command::Table(TableChange::Split { .. } | TableChange::SplitAtKey { .. })
+                | Command::Placing { change: PlacingChange::Split { .. }, .. }
+        );
+        is_split.then_some(Command::SplitByFiles { extractor, split }).ok_or(Malformed)
     }
 
     /// Decodes a command that holds no other.

@@ -40,6 +40,15 @@ pub struct MoveOrder {
     pub slots: Range<u16>,
 }
 
+/// What an order moves, as its groups know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Moving {
+    /// Hash slots.
+    Slots(Range<u16>),
+    /// A range of a growing map.
+    Keys(machine::Span),
+}
+
 /// A command of group 0 about the table. `founded` is the number of groups that the cluster began with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants name their fields")]
@@ -171,6 +180,14 @@ impl Table {
         self.founders.get(&group)
     }
 
+    /// What the order moves. `None`: there is none, or its first key is not chosen yet.
+    pub fn moving(&self) -> Option<Moving> {
+        match self.bounds {
+            Some(_) => self.moving_keys().map(Moving::Keys),
+            None => self.order.as_ref().map(|order| Moving::Slots(order.slots.clone())),
+        }
+    }
+
     /// The slots of the order that have not moved yet.
     pub fn left_to_move(&self) -> Range<u16> {
         let Some(MoveOrder { from, slots, .. }) = &self.order else { return 0..0 };
@@ -288,6 +305,9 @@ impl Table {
         let placement = Placement { shards: shards.max(1), groups: 0 };
         let to = self.unused_id(placement.shards, Some(placement.shard_of(group)));
         let (to, order) = to.zip(self.order.take()).ok_or(Verdict::TooManyGroups)?;
+        if let Some(bounds) = &mut self.bounds {
+            bounds.extend(bounds.get(&group).cloned().map(|first| (to, first)));
+        }
         self.retire(all, group);
         self.add_target(all, MoveOrder { to, ..order }, founders.ok_or(Verdict::Busy)?);
         self.extractor = None;

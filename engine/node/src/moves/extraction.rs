@@ -24,10 +24,10 @@ use super::steps::{Left, Move};
 use crate::base::level::EXTRACTS;
 use crate::directory::Directory;
 use crate::directory::extraction::{Extraction, Stage};
-use crate::members::{Command, MoveOrder, TableChange};
+use crate::members::{Command, MoveOrder, Moving, TableChange};
 use crate::transactions::{MALFORMED, Trouble};
 
-/// An extract reads the whole checkpoint, so it is to have one part in this many of the slots at least.
+/// An extract of hash slots reads the whole checkpoint, so it is to have one part in this many of the slots at least.
 const SLOT_PARTS_MAX: usize = 4;
 /// The time between two looks at the new group.
 const LOOK_GAP: Duration = Duration::from_millis(100);
@@ -36,7 +36,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 /// The node that is to extract the slots of a split at `at`. `None`: they move by steps.
 pub(crate) fn extractor_for(directory: &Directory, at: u16, bytes_min: u64) -> Option<NodeId> {
-    let ranges = &Some(directory.table()).filter(|table| table.bounds.is_none())?.ranges;
+    let ranges = &directory.table().ranges;
     let group = (at < SLOT_COUNT && directory.allows(&EXTRACTS).is_ok()).then(|| ranges.group(at))?;
     let (own, moving) = (ranges.slots(group).len(), usize::from(ranges.slots(group).end - at));
     let pays = moving * SLOT_PARTS_MAX >= own && moving_bytes(directory, at) >= bytes_min;
@@ -64,13 +64,18 @@ impl Mover<'_> {
         if self.table.is_cancelled {
             return self.refound().await;
         }
+        let Some(moving) = self.table.moving() else { return self.choose_bound().await };
         if extractor != self.directory.node || self.shared.extracted_for.replace(Some(to)) == Some(to) {
             return self.await_founding(None).await;
         }
-        let extraction = Arc::new(Extraction::new(self.order.clone(), self.id));
+        let extraction = Arc::new(Extraction::new(self.order.clone(), moving.clone(), self.id));
         self.directory.set_extraction(&extraction);
         let version = self.table.ranges.version(from);
-        self.ask([(from, Move::Give { version, slots: slots.clone(), with_keyless: true })]).await?;
+        let give = match moving {
+            Moving::Slots(slots) => Move::Give { version, slots, with_keyless: true },
+            Moving::Keys(keys) => Move::GiveKeys { version, keys },
+        };
+        self.ask([(from, give)]).await?;
         while self.survey().await? == Left::Unsent {}
         *extraction.stage() = Stage::Surveyed;
         self.await_founding(Some(&extraction)).await?;

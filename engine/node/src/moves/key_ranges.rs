@@ -97,7 +97,7 @@ impl Mover<'_> {
     }
 
     /// Has the source group name the key that divides its work or its size as the order divides its slots. If it has none, the split is cancelled.
-    async fn choose_bound(&self) -> Result<(), Trouble> {
+    pub(super) async fn choose_bound(&self) -> Result<(), Trouble> {
         let (&MoveOrder { from, to, ref slots }, all) =
             (self.order, self.table.ranges.slots(self.order.from));
         let share = (u32::from(slots.start - all.start) << u16::BITS) / u32::from(all.end - all.start);

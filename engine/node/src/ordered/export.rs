@@ -18,6 +18,10 @@ use crate::moves::steps::Left;
 
 /// With more changed keys than this, those go before the unsent ones, and the move no longer keeps its pace.
 const CHANGED_MAX: usize = 65_536;
+/// An export ends if the notes beside an extract need more memory than this. The keys then move without files.
+const SURVEYED_BYTES_MAX: usize = 64 << 20;
+/// The memory of a note, without its key.
+const NOTE_BYTES: usize = 48;
 /// A round looks at this many times its bytes in the history, of which only a part may be of its keys.
 const HISTORY_TIMES: usize = 4;
 
@@ -33,6 +37,8 @@ pub(super) struct Export {
     /// What has changed outside of those since it was sent.
     cleared: Vec<Span>,
     changed: BTreeSet<Vec<u8>>,
+    /// The memory of those notes, while the keys travel in an extract.
+    surveyed_bytes: Option<usize>,
     /// How far the history is read, and its unsent items.
     pub(super) history: Departure,
     items: VecDeque<Item>,
@@ -41,11 +47,15 @@ pub(super) struct Export {
     answer: Vec<u8>,
 }
 
+/// The machine's keys that travel with some keys of the program.
+pub(super) fn sent_spans<M: Machine>(keys: &Span) -> Vec<Span> {
+    // Each range has the floor of the tokens, and all ids that its keys may have used.
+    [M::stored_spans(keys), vec![Span::of_key(token_floor::STORED_KEY), reply_keys()]].concat()
+}
+
 impl Export {
     pub(super) fn new<M: Machine>(id: TransactionId, keys: &Span) -> Export {
-        // Each range has the floor of the tokens, and all ids that its keys may have used.
-        let common = [Span::of_key(token_floor::STORED_KEY), reply_keys()];
-        let spans = [&M::stored_spans(keys)[..], &common].concat();
+        let spans = sent_spans::<M>(keys);
         let watched = machine::run::Runner::<M>::watched_spans(keys);
         Export { id, unsent: spans.iter().rev().cloned().collect(), spans, watched, ..Export::default() }
     }
@@ -63,10 +73,18 @@ impl Export {
         }
         for key in effect.writes.keys.keys().map(Vec::as_slice).chain(effect.dated().map(|(key, _)| key)) {
             let is_in = |spans: &[Span]| spans.iter().any(|span| span.contains(key));
-            if is_in(&self.spans) && !is_in(&self.unsent) {
-                self.changed.insert(key.to_vec());
+            if is_in(&self.spans) && !is_in(&self.unsent) && self.changed.insert(key.to_vec()) {
+                self.surveyed_bytes.iter_mut().for_each(|bytes| *bytes += NOTE_BYTES + key.len());
             }
         }
+        if self.surveyed_bytes > Some(SURVEYED_BYTES_MAX) {
+            *self = Export::default();
+        }
+    }
+
+    /// Whether it is to answer a round of an attempt.
+    fn is_due(&self, id: TransactionId, round: u64) -> bool {
+        self.id == id && [self.round, self.round + 1].contains(&round)
     }
 }
 
@@ -74,9 +92,8 @@ impl<M: Machine> Ordered<M> {
     /// Answers a round, unless blocks are missing. What it has read before a miss stays for the next try.
     pub(super) fn export_round(&self, id: TransactionId, round: u64, bytes: usize, out: &mut Vec<u8>) {
         let mut export = self.range.as_ref().map(|range| range.export.borrow_mut());
-        let is_due =
-            |export: &&mut Export| export.id == id && [export.round, export.round + 1].contains(&round);
-        let Some(export) = export.as_mut().and_then(|export| export.as_mut()).filter(is_due) else {
+        let export = export.as_mut().and_then(|export| export.as_mut());
+        let Some(export) = export.filter(|export| export.is_due(id, round)) else {
             return out.extend_from_slice(NEVER);
         };
         if export.round < round {
@@ -84,11 +101,25 @@ impl<M: Machine> Ordered<M> {
                 return;
             }
             (export.round, export.answer) = (round, [YES, &[u8::MAX]].concat());
+            export.surveyed_bytes = None;
         }
         if export.answer[YES.len()] == u8::MAX {
             let Ok(left) = self.add_records(export, bytes) else { return };
             export.answer[YES.len()] = left as u8;
         }
+        out.extend_from_slice(&export.answer);
+    }
+
+    /// Answers a [survey](crate::moves::Move::Survey). An extract has all keys, so the walk has none to send.
+    pub(super) fn survey_round(&self, id: TransactionId, round: u64, out: &mut Vec<u8>) {
+        let mut export = self.range.as_ref().map(|range| range.export.borrow_mut());
+        let export = export.as_mut().and_then(|export| export.as_mut());
+        let Some(export) = export.filter(|export| export.is_due(id, round)) else {
+            return out.extend_from_slice(NEVER);
+        };
+        export.unsent.clear();
+        export.surveyed_bytes.get_or_insert(0);
+        (export.round, export.answer) = (round, [YES, &[Left::Changed as u8]].concat());
         out.extend_from_slice(&export.answer);
     }
 

@@ -4,6 +4,7 @@ mod boundaries;
 mod export;
 mod moving;
 mod participating;
+mod sieve;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -18,21 +19,23 @@ use machine::call::reading::{front, split};
 use machine::call::{put_sized, request, take, take_sized};
 use machine::run::growing::saved_version;
 use machine::run::{Effect, Halt, Runner, Versions};
-use machine::{Ends, Keys, MISSING, Machine, NotYet, Revisions, Walk, Writes};
+use machine::{Ends, Inflow, Keys, MISSING, Machine, NotYet, Revisions, Walk, Writes};
 use net::ranges::RangeVersion;
-use net::steps::{STEP, Step};
+use net::steps::{STEP, Step, TransactionId};
 use raft::EntryId;
 use smallvec::SmallVec;
-use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Store};
+use snapshot::{Changes, CheckEntry, RangeTombstones, RestoreError, Sieve, Store};
 
 use self::boundaries::Samples;
 use self::export::Export;
 pub use self::participating::{Chores, Prepared, claim_of};
+use self::sieve::RangeSieve;
 use self::snapshots::Offers;
 use crate::app::{
     Addressee, Ahead, App, Conditions, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass,
     Ran, ReadSnapshots, SharedVersions, Status, Stored, Verdict, traffic::Traffic,
 };
+use crate::members::Moving;
 use crate::transactions::{Ledger, Participant};
 
 /// The byte in front of each undated value in the store, and of a head that has only the time.
@@ -86,8 +89,6 @@ struct Range {
     has_chores: bool,
     /// The step that is being applied.
     entry: EntryId,
-    /// That step has not ended, so the ledger may be ahead of the keys.
-    is_amid_step: bool,
 }
 
 /// How the store deletes the ranges of an entry. Most entries have none.
@@ -168,6 +169,20 @@ impl<M: Machine> std::fmt::Debug for Ordered<M> {
 /// The time, the state of the runner, the ledger of a range, and the range tombstones.
 type HeadParts<'h> = (u64, &'h [u8], Option<Ledger>, RangeTombstones);
 
+fn encode_head(unix_ms: u64, saved: &[u8], ledger: Option<&Ledger>, tombstones: &RangeTombstones) -> Vec<u8> {
+    let mut head = [&[VALUE][..], &unix_ms.to_le_bytes()].concat();
+    if !saved.is_empty() {
+        head[0] = RUNNER_HEAD;
+        put_sized(&mut head, saved);
+    }
+    if let Some(ledger) = ledger {
+        head[0] = RANGE_HEAD;
+        put_sized(&mut head, &ledger.encode());
+    }
+    tombstones.encode(&mut head);
+    head
+}
+
 fn decode_head(mut head: &[u8]) -> Result<HeadParts<'_>, RestoreError> {
     let mut decode = || {
         let (kind, unix_ms) = (take(&mut head)?, u64::from_le_bytes(take(&mut head)?));
@@ -233,7 +248,7 @@ impl<M: Machine> Ordered<M> {
         Ok(cleared)
     }
 
-    /// Takes the read snapshots that cannot wait for the next change.
+    /// Takes the read snapshots that cannot wait for the next entry.
     #[inline]
     fn before_change(&mut self) {
         if let Some(offers) = &mut self.offers {
@@ -244,7 +259,6 @@ impl<M: Machine> Ordered<M> {
     /// Makes the changes of an entry that has run.
     #[inline]
     fn make(&mut self, id: EntryId, (mut effect, cleared): (Effect<'_>, Deletions)) {
-        self.before_change();
         self.sample_changes(&effect);
         if self.range.is_some() {
             self.note_for_range(&effect);
@@ -384,6 +398,7 @@ impl<M: Machine> App for Ordered<M> {
             }
         };
         reply.extend_from_slice(&ran.0.reply);
+        self.before_change();
         self.make(id, ran);
         Ran::Done
     }
@@ -411,6 +426,14 @@ impl<M: Machine> App for Ordered<M> {
         }
         let has_locks = M::IS_DATED.then_some(self.range.is_some());
         Status { due_ms: self.runner.due_ms(self.versions()), has_locks, ..Status::NONE }
+    }
+
+    fn sieve(&self, id: TransactionId, moving: Moving) -> Option<Box<dyn Sieve>> {
+        let Moving::Keys(keys) = moving else { return None };
+        let inflow = Inflow { attempt: (id.age_ms, id.nonce), keys: keys.clone(), round: 0 };
+        let saved = self.runner.saved_with(inflow, self.versions());
+        let head = encode_head(0, &saved, Some(&Ledger::default()), &RangeTombstones::default());
+        Some(Box::new(RangeSieve::<M>::new(keys, head)))
     }
 
     fn take_traffic(&self) -> Traffic {
@@ -462,18 +485,8 @@ impl<M: Machine> Stored for Ordered<M> {
     };
 
     fn save_head(&self) -> Vec<u8> {
-        let (mut head, saved) =
-            ([&[VALUE][..], &self.runner.unix_ms().to_le_bytes()].concat(), self.runner.save());
-        if !saved.is_empty() {
-            head[0] = RUNNER_HEAD;
-            put_sized(&mut head, &saved);
-        }
-        if let Some(range) = &self.range {
-            head[0] = RANGE_HEAD;
-            put_sized(&mut head, &range.ledger.encode());
-        }
-        self.store.0.range_tombstones().encode(&mut head);
-        head
+        let ledger = self.range.as_ref().map(|range| &range.ledger);
+        encode_head(self.runner.unix_ms(), &self.runner.save(), ledger, self.store.0.range_tombstones())
     }
 
     fn restore_head(&mut self, head: Head<'_>) -> Result<RangeTombstones, RestoreError> {

@@ -164,6 +164,7 @@ impl<M: Machine> Ordered<M> {
         match Move::decode(step) {
             Some(Move::Look) => self.holdings().put(out),
             Some(Move::Export { round, bytes }) => self.export_round(id, round, bytes, out),
+            Some(Move::Survey { round }) => self.survey_round(id, round, out),
             Some(Move::Boundary { measure, share }) => {
                 out.extend([YES, &self.boundary(measure, share).unwrap_or_default()].concat())
             }

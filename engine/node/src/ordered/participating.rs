@@ -1,6 +1,6 @@
 //! A range of a growing map as a [participant](crate::transactions) of transactions over several ranges.
 //!
-//! The needs of a Lock are a pack of queries, and its loans are their answers. The changes of a Prepare are one command.
+//! The needs of a Lock are a pack of queries, and its loans are their answers. The changes of a Prepare are commands.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct Chores {
     pub has_own: bool,
 }
 
-/// The part of a transaction in one range.
+/// The part of a command in one range. A transaction may have several.
 #[derive(Clone, Copy, Debug)]
 pub struct Prepared<'b> {
     /// The revision of all its parts, if it has locked their whole groups for that.
@@ -48,14 +48,20 @@ pub struct Prepared<'b> {
 }
 
 impl<'b> Prepared<'b> {
-    /// Its bytes, as the changes of a Prepare.
-    pub fn encode(self) -> Vec<u8> {
-        [&[COMMAND][..], &self.revision.unwrap_or(0).to_le_bytes(), self.command].concat()
+    /// Appends it to the changes of a Prepare.
+    pub fn put(self, changes: &mut Vec<u8>) {
+        pack::put_numbers(changes, [COMMAND.into(), self.revision.unwrap_or(0)]);
+        pack::put(changes, self.command);
     }
 
-    fn decode(changes: &'b [u8]) -> Option<Prepared<'b>> {
-        let (revision, command) = changes.strip_prefix(&[COMMAND])?.split_first_chunk()?;
-        Some(Prepared { revision: Some(u64::from_le_bytes(*revision)).filter(|own| *own > 0), command })
+    /// All of those changes. `None`: they are something else.
+    fn decode_all(changes: &'b [u8]) -> Option<Vec<Prepared<'b>>> {
+        let (mut rest, mut all) = (Pack(changes), Vec::new());
+        while !rest.0.is_empty() {
+            let revision = rest.number::<u8>().filter(|kind| *kind == COMMAND).and(rest.number::<u64>())?;
+            all.push(Prepared { revision: Some(revision).filter(|own| *own > 0), command: rest.next()? });
+        }
+        Some(all)
     }
 }
 
@@ -98,13 +104,12 @@ impl<M: Machine> Ordered<M> {
             return Ran::NeedsBlocks;
         }
         self.before_change();
-        self.range.iter_mut().for_each(|range| (range.entry, range.is_amid_step) = (id, true));
+        self.range.iter_mut().for_each(|range| range.entry = id);
         let applied = match step.action {
             StepAction::Move { bytes, .. } => self.apply_move(id, step.id, bytes).map(Applied::Answered),
             _ if self.range.is_none() => Some(Applied::Answered(NEVER)),
             _ => ledger::apply(self, step),
         };
-        self.range.iter_mut().for_each(|range| range.is_amid_step = false);
         let Some(Applied::Answered(answer)) = applied else { return Ran::Unknown };
         reply.extend_from_slice(answer);
         Ran::Done
@@ -115,8 +120,8 @@ impl<M: Machine> Ordered<M> {
         match (&step.action, &self.range) {
             (StepAction::Commit { .. }, Some(range)) => {
                 let body = range.ledger.records().get(&step.id).map(|record| record.body(self));
-                let prepared = body.as_deref().and_then(|body| Prepared::decode(Changes::of(body).bytes));
-                prepared.into_iter().for_each(|prepared| drop(self.run(id, prepared.command)));
+                let prepared = body.as_deref().and_then(|body| Prepared::decode_all(Changes::of(body).bytes));
+                prepared.into_iter().flatten().for_each(|prepared| drop(self.run(id, prepared.command)));
             }
             (StepAction::Move { bytes, .. }, Some(_)) => self.look_at_move(bytes),
             _ => {}
@@ -196,14 +201,14 @@ impl<M: Machine> Resource for Ordered<M> {
 
     fn make_changes(&mut self, _id: TransactionId, changes: Changes<'_>, _: &BTreeMap<u32, u64>) -> bool {
         let entry = self.own_range().entry;
-        match (changes.bytes, Prepared::decode(changes.bytes)) {
-            ([], _) => true,
-            ([CUTOVER, cutover @ ..], _) => self.cut_over(cutover).is_some(),
-            (_, Some(Prepared { revision, command })) => {
-                self.run_as((entry, revision), command).map(|ran| self.make(entry, ran)).is_ok()
-            }
-            (_, None) => false,
+        if let [CUTOVER, cutover @ ..] = changes.bytes {
+            return self.cut_over(cutover).is_some();
         }
+        Prepared::decode_all(changes.bytes).is_some_and(|all| {
+            all.into_iter().all(|Prepared { revision, command }| {
+                self.run_as((entry, revision), command).map(|ran| self.make(entry, ran)).is_ok()
+            })
+        })
     }
 }
 

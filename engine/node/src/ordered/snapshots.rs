@@ -24,8 +24,7 @@ pub(super) struct Offers {
 
 /// The revision of a replica, and how it stands as a range.
 fn moment_of(runner: &Runner<impl Machine>, range: Option<&Range>) -> (u64, RangeState) {
-    let has_prepared =
-        range.is_some_and(|range| range.is_amid_step || range.ledger.prepared().next().is_some());
+    let has_prepared = range.is_some_and(|range| range.ledger.prepared().next().is_some());
     let version = runner.growth().map_or(0, |growth| growth.version);
     (*runner.revisions().end(), RangeState { version, has_prepared })
 }

@@ -319,8 +319,9 @@ impl App for Kv {
     fn sieve(
         &self,
         id: net::steps::TransactionId,
-        slots: std::ops::Range<u16>,
+        moving: node::members::Moving,
     ) -> Option<Box<dyn snapshot::Sieve>> {
+        let node::members::Moving::Slots(slots) = moving else { return None };
         Some(Box::new(super::moving::SlotSieve::new(id, slots)))
     }
 

@@ -11,7 +11,7 @@ use super::{PATIENCE, addresses, assert_says, checkpoint, make_leader, node, rea
 
 pub(super) const ACCOUNTS: Table<u16, i64> = Table::new("accounts");
 
-fn metric(engine: &Engine, name: &str) -> u64 {
+pub(super) fn metric(engine: &Engine, name: &str) -> u64 {
     match engine
         .metrics()
         .into_iter()

@@ -5,7 +5,7 @@ use std::thread::scope;
 
 use ringraft::{Batch, Map, RegroupError, wait};
 
-use super::backend::{ACCOUNTS, balances, transfer};
+use super::backend::{ACCOUNTS, balances, metric, transfer};
 use super::relay::Relay;
 use super::*;
 
@@ -405,6 +405,61 @@ fn a_large_map_splits_by_itself_near_its_middle_and_only_after_the_call() {
     let boundary: u16 = String::from_utf8(first_keys(engine).remove(1)).unwrap().parse().unwrap();
     assert!((1000..2000).contains(&boundary), "{boundary}");
     assert_eq!(map.snapshot().wait().unwrap().range(..).into_iter().map(Result::unwrap).count(), 3000);
+}
+
+#[test]
+fn a_large_range_travels_as_files_with_its_ids_leases_and_history() {
+    let by_files = |options: &mut ringraft::Options| {
+        options.snapshot_after_mib = Some(ringraft::Mib::from_bytes(1 << 20))
+    };
+    let cluster = growing(3, |node| node.options(by_files));
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    let pair = |key: u16| {
+        let mut value = vec![0; 1000];
+        fastrand::Rng::with_seed(key.into()).fill(&mut value);
+        (format!("{key:04}").into_bytes(), value)
+    };
+    wait(map.load((0..3000).map(pair))).unwrap();
+    wait(map.transact(async |tx| Ok::<_, ringraft::MapError>(tx.delete_range("2000".."2900")))).unwrap();
+    let (cursor, lease) = (map.snapshot().wait().unwrap().cursor(), map.lease(PATIENCE).wait().unwrap());
+    map.put_leased("leased", "", &lease).wait().unwrap();
+    map.commit(Batch::new().put("once", "first").once("id")).wait().unwrap();
+    let extracted = || cluster.nodes().iter().map(|node| metric(node, "extracted_bytes_total")).sum::<u64>();
+
+    // The size of the range is measured from time to time.
+    until(|| {
+        split(engine, b"1000");
+        (extracted() == 0).then(|| merge(engine, 1)).is_none()
+    });
+    assert!((1_100_000..1_400_000).contains(&extracted()), "{}", extracted());
+    assert_eq!(wait(map.watch_from("", &cursor).recv()).unwrap().changes[0].0, b"leased");
+    map.commit(Batch::new().put("once", "again").once("id")).wait().unwrap();
+    lease.revoke().wait().unwrap();
+    let kept = (0..2000).chain(2900..3000).map(pair).chain([("once".into(), "first".into())]);
+    assert!(map.snapshot().wait().unwrap().range(..).into_iter().map(Result::unwrap).eq(kept));
+}
+
+#[test]
+fn commands_over_the_same_ranges_share_their_entries_and_keep_their_own_results() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    split(engine, b"m");
+    let (entries, keys) =
+        (|| engine.status().groups[1].last.0, |number| ["a", "z"].map(|side| format!("{side}{number}")));
+    let before = entries();
+    let commit = |number: u16| {
+        let [low, high] = keys(number);
+        let batch = Batch::new().put(low, "").put(&*high, "");
+        map.commit(if number.is_multiple_of(3) { batch.require(high, "other") } else { batch })
+    };
+    for (answer, number) in Vec::from_iter((0..900).map(commit)).into_iter().zip(0_u16..) {
+        let holds = !number.is_multiple_of(3);
+        assert_eq!(answer.wait(), Ok(holds));
+        assert_eq!(keys(number).map(|key| map.get(key).wait().unwrap().is_some()), [holds; 2]);
+    }
+    // Alone each of the 600 would take a Prepare and a Commit.
+    until(|| entries() > before);
+    assert!(entries() - before < 600, "{}", entries() - before);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A map whose ranges split and merge all the time, beside the programs that use it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -80,7 +80,9 @@ fn growing(random: &mut Rng, trace: Trace, keys: Vec<Vec<u8>>) -> Programs {
 /// The same for a map that is spread over some groups.
 fn growing_from(groups: u32, random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
     let (entry_bytes_max, nodes) = ([usize::MAX, 16 << 10][random.usize(..2)], [3, 5][random.usize(..2)]);
+    let extracts_all = random.clone().bool();
     let mut programs = Programs::of(Script::begin(random.fork(), trace, nodes, |profile| {
+        profile.extracts_all = extracts_all;
         let placement =
             Placement { replicas: 3, zones: 0, replace_after_us: 600_000_000, is_restless: false };
         profile.placement = (nodes > 3).then_some(placement);
@@ -126,9 +128,37 @@ fn end(mut programs: Programs) {
     });
     let has_moved = programs.script.world.table().is_some_and(|table| table.ranges.version(GroupId(1)).0 > 0);
     programs.script.claim(has_moved, "no range has changed");
-    // A leader holds the snapshots of killed programs for a minute.
+    // The programs end their last calls. A leader holds the snapshots of killed ones for a minute.
+    programs.pass(3_000_000);
     programs.script.pass(70_000_000);
     programs.end();
+}
+
+/// Sends several pairs of commands at once, which can share a transaction. Each puts a key if its rival has not, so one of a pair holds at most.
+async fn race(maps: [Map; 2], tasks: Tasks, mut random: Rng) {
+    for _ in 0..40 {
+        let pairs = [(); 3].map(|()| {
+            let name = random.u64(..).to_be_bytes();
+            let keys = [2, 0xfe].map(|first| [&[first], &name[..]].concat());
+            let batch = |side: usize| Batch::new().require_missing(&*keys[1 - side]).put(&*keys[side], "");
+            [0, 1].map(|side| (maps[side].commit(batch(side)), keys[side].clone()))
+        });
+        for pair in pairs {
+            let mut found = Vec::new();
+            for (answer, key) in pair {
+                let Ok(holds) = answer.await else { continue };
+                let is_there = maps[0].get(key).await.map_or(holds, |value| value.is_some());
+                require!(
+                    is_there == holds,
+                    CHECK,
+                    "a command has answered {holds}, and its key says otherwise"
+                );
+                found.push(holds);
+            }
+            require!(found != [true; 2], CHECK, "both of two rivals have held");
+        }
+        tasks.until(tasks.now() + Duration::from_millis(random.u64(..500))).await;
+    }
 }
 
 /// Transactions stay strictly serializable, and snapshots whole.
@@ -136,7 +166,9 @@ pub fn transactions_span_ranges(mut random: Rng, trace: Trace) {
     let (mut programs, observed) =
         (growing(&mut random, trace, map_transactions::boundaries()), Arc::default());
     disturb(&mut programs, &mut random, |programs, machine, random| {
-        map_transactions::begin_callers(programs, machine, &observed, random)
+        map_transactions::begin_callers(programs, machine, &observed, random);
+        let maps = [(); 2].map(|()| Map::new(programs.group(machine)));
+        programs.tasks[machine].spawn(race(maps, programs.tasks[machine].clone(), random.fork()));
     });
     let history = || observed.lock().expect("a failed check ends the script");
     history().is_over = true;
@@ -482,27 +514,31 @@ pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
     end(programs);
 }
 
-/// All logs take 0.4 s for a write, so a lock waits longer than the first patience. The map splits, and gives a snapshot.
+/// All logs take 0.4 s or 1.2 s for a write, so a lock waits longer than the first patience. The map splits, and gives a snapshot.
 pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     let mut programs = growing(&mut random, trace, count_boundaries());
     let counter = Counter::of(&mut programs, 0, &Arc::default());
     let (writer, reader) = (counter.clone(), counter.clone());
     programs.regrouper = None;
     counter.tasks.spawn(async move {
+        let mut open = VecDeque::new();
         while !writer.observed().is_over {
-            count_boundaries().into_iter().for_each(|key| drop(writer.map.put(key, "")));
+            open.extend(count_boundaries().into_iter().map(|key| writer.map.put(key, "")));
+            for answer in open.drain(..open.len().saturating_sub(4000)) {
+                let _may_fail = answer.await;
+            }
             writer.pause(20).await;
         }
     });
-    let mut is_read = false;
+    let (mut is_read, write_us) = (false, [400_000, 1_200_000][random.usize(..2)]);
     let is_over = (0..150).any(|_| {
         (0..programs.script.world.machines.len())
-            .for_each(|machine| programs.script.slow_log(machine, 395_000));
+            .for_each(|machine| programs.script.slow_log(machine, write_us - 5000));
         for change in [TableChange::Grow, TableChange::SplitAtKey { key: b"d".into(), shards: 2 }] {
             let node = programs.script.world.machines[0].running().expect("no node stops");
             ringraft::simulation::order(node, &Command::Table(change));
         }
-        programs.pass(400_000);
+        programs.pass(write_us);
         let has_split = programs.script.world.table().is_some_and(|table| table.key_ranges().count() > 1);
         if has_split && !std::mem::replace(&mut is_read, true) {
             let reader = reader.clone();

@@ -178,6 +178,8 @@ impl Machine for MapMachine {
         footprints::stored_spans(keys)
     }
 
+    const COMPANIONS: Option<u8> = Some(super::keys::LEASED);
+
     fn companion(key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         footprints::tie_beside(key, value)
     }

@@ -1,31 +1,29 @@
-//! The transactions over ranges that a node coordinates, by the engine's [two-phase commit](node::transactions).
+//! The transactions over ranges that a node coordinates, by the engine's [two-phase commit](node::transactions): their attempts,
+//! and those that take a snapshot or end leases.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use machine::Span;
 use machine::call::reading::{Hold, SnapshotQuery};
-use machine::call::request::{self, Id};
-use machine::call::{Outcome, reply};
+use machine::call::{Outcome, reply, request};
 use machine::format::Format::Named;
-use machine::{Machine, Span, next_revision};
 use net::pack::{self, Pack};
 use net::ranges::RangeVersion;
 use net::steps::{Claim, Grant};
-use node::ordered::{Prepared, claim_of};
 use node::request::files::FilesRequest;
 use node::request::{Kind, ReplyTo};
-use node::transactions::commit::{self, Verdict, Writes};
 use node::transactions::{Granted, Link, MALFORMED, Trouble};
+use raft::Time;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_bytes::ByteBuf;
 
 use super::parts::{self, Part, Parts};
 use super::routes::{Held, Route, Routes};
 use crate::map::command::{Checked, Clause, Commit, Priority, Reads, Refusal};
-use crate::map::machine::{Found, MapMachine, Question, spans_of};
+use crate::map::machine::{Found, MapMachine, Question};
 
 /// The pause after a range has not served, unless the ranges change.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -44,11 +42,12 @@ pub(super) struct Context {
     pub(super) for_store: RefCell<VecDeque<FilesRequest>>,
 }
 
-/// One caller's request, over all its attempts.
+/// One transaction, over all its attempts.
 pub(super) struct Attempts {
     pub(super) link: Rc<Link>,
     pub(super) context: Rc<Context>,
-    pub(super) timeout: Duration,
+    /// No further attempt begins from then on.
+    pub(super) until: Time,
 }
 
 pub(super) fn encoded(revision: u64, value: &impl Serialize) -> Vec<u8> {
@@ -57,11 +56,11 @@ pub(super) fn encoded(revision: u64, value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-fn value_of<T: DeserializeOwned>(answer: Option<&[u8]>) -> Result<(u64, T), Trouble> {
+pub(super) fn value_of<T: DeserializeOwned>(answer: Option<&[u8]>) -> Result<(u64, T), Trouble> {
     reply::decode(Named, answer.ok_or(MALFORMED)?).map_err(|_| MALFORMED)
 }
 
-fn loans_of(granted: &Granted) -> Result<Pack<'_>, Trouble> {
+pub(super) fn loans_of(granted: &Granted) -> Result<Pack<'_>, Trouble> {
     Grant::split(&granted.answer).map(|(_, loans)| loans).ok_or(MALFORMED)
 }
 
@@ -69,15 +68,19 @@ fn query(question: &Question) -> Vec<u8> {
     request::query::<MapMachine>(Named, question).expect("numbers and bytes can be written")
 }
 
-fn command(commit: &Commit) -> Vec<u8> {
+pub(super) fn command(commit: &Commit) -> Vec<u8> {
     request::command::<MapMachine>(Named, commit).expect("numbers and bytes can be written")
 }
 
 /// What all ranges have found of their parts, and the highest of their revisions. A conflict goes before any other refusal.
-fn judge(reads: Option<&Reads>, parts: &Parts, granted: &[Granted]) -> Result<(u64, Checked), Trouble> {
+pub(super) fn judge<'a>(
+    reads: Option<&Reads>,
+    parts: &Parts,
+    answers: impl Iterator<Item = Option<&'a [u8]>>,
+) -> Result<(u64, Checked), Trouble> {
     let (mut revision, mut counts, mut refusals) = (0, Vec::new(), Vec::new());
-    for granted in granted {
-        let (own, Found::Checked(checked)) = value_of(loans_of(granted)?.next())? else {
+    for answer in answers {
+        let (own, Found::Checked(checked)) = value_of(answer)? else {
             return Err(MALFORMED);
         };
         revision = revision.max(own);
@@ -98,18 +101,25 @@ fn judge(reads: Option<&Reads>, parts: &Parts, granted: &[Granted]) -> Result<(u
 }
 
 impl Attempts {
+    /// Makes one attempt, by the newest routes.
+    pub(super) async fn once<T>(
+        &self,
+        attempt: impl AsyncFn(&Routes) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        self.link.begin_anew();
+        let routes = self.context.routes.borrow().clone();
+        attempt(&*routes.ok_or(Trouble::Failed(Outcome::Outdated))?).await
+    }
+
     /// Repeats an attempt until it has an answer, or the time is up.
-    async fn repeat(&self, attempt: impl AsyncFn(&Routes) -> Result<Reply, Trouble>) -> Reply {
-        let (link, until) = (&self.link, self.link.now() + self.timeout);
+    pub(super) async fn repeat<T>(
+        &self,
+        attempt: impl AsyncFn(&Routes) -> Result<T, Trouble>,
+    ) -> Result<T, Outcome> {
+        let (link, until) = (&self.link, self.until);
         loop {
-            link.begin_anew();
-            let routes = self.context.routes.borrow().clone();
-            let result = match routes {
-                Some(routes) => attempt(&routes).await,
-                None => Err(Trouble::Failed(Outcome::Outdated)),
-            };
-            let trouble = match result {
-                Ok(reply) => return reply,
+            let trouble = match self.once(&attempt).await {
+                Ok(result) => return Ok(result),
                 Err(Trouble::Slow) => link.wait_without_locks().await,
                 Err(trouble) => trouble,
             };
@@ -129,101 +139,19 @@ impl Attempts {
         }
     }
 
-    fn reply(&self, to: ReplyTo, reply: Reply) {
+    /// The query with which a range checks its part.
+    pub(super) fn check(&self, part: Commit) -> Vec<u8> {
+        query(&Question::Check(Box::new(part), self.context.wall_ms.get()))
+    }
+
+    pub(super) fn reply(&self, to: ReplyTo, reply: Reply) {
         self.link.has_answered.set(reply.is_ok());
         self.context.replies.borrow_mut().push((to, reply));
     }
 
-    /// Locks the ranges of some parts, and has each check its part. `more` gives the claim of a range and one further query.
-    async fn lock(
-        &self,
-        parts: &Parts,
-        is_shared: bool,
-        more: impl Fn(Route, &Part) -> (Claim, Option<Vec<u8>>),
-    ) -> Result<Vec<Granted>, Trouble> {
-        let round = parts.iter().map(|(route, part)| {
-            let (claim, own) = more(*route, part);
-            let check = query(&Question::Check(Box::new(part.check.clone()), self.context.wall_ms.get()));
-            (route.group(), claim, pack::of([check].into_iter().chain(own)))
-        });
-        self.link.lock(round.collect(), is_shared, self.link.patience()).await
-    }
-
-    /// Applies a command in all of its ranges or in none, and answers as one range would.
-    pub(super) async fn commit(self, commit: Commit, id: Option<(Vec<u8>, u64)>, to: ReplyTo) {
-        let (id, committed) = (id.as_ref().map(|(id, sequence)| (&id[..], *sequence)), Cell::new(false));
-        let reply = self.repeat(async |routes| self.try_commit(routes, &commit, id, &committed).await).await;
-        self.reply(to, reply);
-        if committed.get() {
-            commit::await_commits(&self.link).await;
-        }
-    }
-
-    async fn try_commit(
-        &self,
-        routes: &Routes,
-        whole: &Commit,
-        id: Option<Id<'_>>,
-        committed: &Cell<bool>,
-    ) -> Result<Reply, Trouble> {
-        let id_route = parts::id_route(whole, id, routes);
-        let parts = parts::split(whole, id_route, routes);
-        // No other command may get a revision between the locks and a revision that all parts have in common.
-        let is_dated = whole.clauses.contains(&Clause::Dated);
-        let claim = |route, part: &Part| {
-            let own =
-                || claim_of(request::footprint::<MapMachine>(&part.check, id.filter(|_| route == id_route)));
-            (
-                if is_dated { Claim::whole() } else { own() },
-                // A spread map has kept a program's id with the keys of its command.
-                id.filter(|(_, sequence)| route == id_route || *sequence == 0)
-                    .map(|id| request::recall::<MapMachine>(id, self.context.wall_ms.get())),
-            )
-        };
-        let granted = self.lock(&parts, false, claim).await?;
-        for own in granted.iter().filter(|_| id.is_some() && !machine::mutant!("growing.id_not_recalled")) {
-            if let Some(recalled) = loans_of(own)?.nth(1)
-                && let (_, Some::<ByteBuf>(kept)) = value_of(Some(recalled))?
-            {
-                return self.link.release().await.map(|()| Ok(kept.into_vec()));
-            }
-        }
-        let (last, checked) = judge(whole.reads().map(|(reads, _)| reads), &parts, &granted)?;
-        let wall_ms = self.context.wall_ms.get();
-        // Tickets are revisions, so those of one millisecond must differ.
-        let revision = next_revision(last, wall_ms) + self.link.id.get().nonce % 1000;
-        let reply = match &checked {
-            Checked::Holds(_) => encoded(revision, &true),
-            Checked::Fails => encoded(revision, &false),
-            Checked::Refused(refusal) => encoded(revision, refusal),
-        };
-        let mut writes = Writes { only_removes: MapMachine::only_removes(whole), ..Writes::default() };
-        for (route, part) in parts {
-            let id = id.filter(|_| route == id_route);
-            let Some(own) = applied_part(whole, part, &checked, id.is_some()) else { continue };
-            let mut bytes = command(&own);
-            id.into_iter().for_each(|(id, sequence)| request::add_id(&mut bytes, id, sequence));
-            request::stamp(&mut bytes, wall_ms, MapMachine::VERSION);
-            writes.by_group.insert(
-                route.group(),
-                Prepared { revision: is_dated.then_some(revision), command: &bytes }.encode(),
-            );
-        }
-        if writes.by_group.is_empty() {
-            return self.link.release().await.map(|()| Ok(reply));
-        }
-        let Verdict::Committed(groups) = commit::prepare(&self.link, writes, |_| (wall_ms, 0)).await? else {
-            return Ok(Err(Outcome::Unknown));
-        };
-        commit::send_commits(&self.link, &groups);
-        committed.set(true);
-        Ok(Ok(reply))
-    }
-
     /// Has the ranges of some spans hold snapshots of one moment, if some reads still have their results then.
     pub(super) async fn cut(self, spans: Vec<Span>, reads: Option<Box<Reads>>, to: ReplyTo) {
-        let reply =
-            self.repeat(async |routes| self.try_cut(routes, &spans, reads.as_deref()).await.map(Ok)).await;
+        let reply = self.repeat(async |routes| self.try_cut(routes, &spans, reads.as_deref()).await).await;
         self.reply(to, reply);
     }
 
@@ -237,12 +165,15 @@ impl Attempts {
         let mut parts = Parts::from_iter(all.map(|(_, route)| (route, Part::default())));
         reads.into_iter().for_each(|reads| parts::add_reads(&mut parts, reads, Priority::New, routes));
         let open = request::snapshot::<MapMachine>(&SnapshotQuery::Open);
-        let granted = self.lock(&parts, true, |_, _| (Claim::whole(), Some(open.clone()))).await?;
-        let hold = |(route, granted): (&Route, &Granted)| {
-            Ok((*route, value_of::<Hold>(loans_of(granted)?.nth(1))?.1))
-        };
-        let holds = Result::<Vec<_>, Trouble>::from_iter(parts.keys().zip(&granted).map(hold))?;
-        let verdict = self.link.release().await.and_then(|()| judge(reads, &parts, &granted));
+        let round = parts.iter().map(|(route, part)| {
+            (route.group(), Claim::whole(), pack::of([&open, &self.check(part.check.clone())]))
+        });
+        let granted = self.link.lock(round.collect(), true, self.link.patience()).await?;
+        let mut loans = Result::<Vec<_>, Trouble>::from_iter(granted.iter().map(loans_of))?;
+        let hold = |(route, loans): (&Route, &mut Pack<'_>)| Ok((*route, value_of::<Hold>(loans.next())?.1));
+        let holds = Result::<Vec<_>, Trouble>::from_iter(parts.keys().zip(&mut loans).map(hold))?;
+        let checks = loans.iter_mut().map(Pack::next);
+        let verdict = self.link.release().await.and_then(|()| judge(reads, &parts, checks));
         if let Ok((_, Checked::Holds(_))) = verdict {
             let held = routes.pieces(&Span::ALL).into_iter().filter_map(|(keys, route)| {
                 Some(Held { keys, route, hold: holds.iter().find(|(own, _)| *own == route)?.1 })
@@ -275,7 +206,7 @@ impl Attempts {
 
     /// Deletes the keys of the leases that have ended, in all ranges. True: none is left.
     pub(super) async fn sweep(self) -> bool {
-        self.repeat(async |routes| self.try_sweep(routes).await.map(|()| Ok(Vec::new()))).await.is_ok()
+        self.repeat(async |routes| self.try_sweep(routes).await).await.is_ok()
     }
 
     async fn try_sweep(&self, routes: &Routes) -> Result<(), Trouble> {
@@ -309,36 +240,4 @@ impl Attempts {
             }
         }
     }
-}
-
-/// What a range applies after the checks of all, if anything. A refused command still uses its id, and may reserve its reads.
-fn applied_part(
-    whole: &Commit,
-    Part { check, changes, .. }: Part,
-    checked: &Checked,
-    has_id: bool,
-) -> Option<Commit> {
-    let (reads, priority) = check.reads().unzip();
-    let mut own = match checked {
-        Checked::Holds(_) => changes,
-        _ => Commit::default(),
-    };
-    let ticket = priority.and_then(Priority::ticket);
-    match (checked, priority) {
-        (Checked::Holds(_), _) => own.clauses.extend(ticket.map(Clause::Release)),
-        (Checked::Refused(_), Some(Priority::Reserving(ticket, millis))) => {
-            own.clauses.extend(reads.map(|reads| Clause::Reserve(ticket, millis, spans_of(reads))));
-        }
-        _ => {}
-    }
-    if own == Commit::default() && !has_id {
-        return None;
-    }
-    match checked {
-        Checked::Holds(_) => {}
-        Checked::Fails => own.clauses.push(Clause::Refused(None)),
-        Checked::Refused(refusal) => own.clauses.push(Clause::Refused(Some(refusal.clone()))),
-    }
-    own.clauses.extend(whole.clauses.iter().find(|clause| **clause == Clause::SparesId).cloned());
-    Some(own)
 }

@@ -19,6 +19,7 @@ use node::transactions::{Coordinator, Outgoing, Stale, StepId, Transactions, mom
 use raft::{GroupId, Time};
 
 use super::attempts::{Attempts, Context, encoded};
+use super::gathering::{Call, Gathering};
 use super::routes::{Ask, HOME, Route, Routes};
 use super::spread::FITTING;
 use crate::map::machine::MapMachine;
@@ -30,6 +31,7 @@ const PIECE_BYTES: usize = 2 << 20;
 pub struct Coordination {
     transactions: Transactions,
     context: Rc<Context>,
+    gathering: Gathering,
     mover: Driver,
     entry_bytes_max: usize,
     /// The time that a request may take.
@@ -63,6 +65,7 @@ impl Coordination {
         Coordination {
             transactions: Transactions::new(coordinator),
             context: Rc::new(Context { routes: routes_of(&table).map(Rc::new).into(), ..Context::default() }),
+            gathering: Gathering::default(),
             mover: Driver::default(),
             entry_bytes_max: settings.entry_bytes_max,
             deadline: settings.options.deadline,
@@ -78,15 +81,20 @@ impl Coordination {
         self.transactions.coordinator.now.set(now);
     }
 
+    /// The time until which a request that comes now gets attempts.
+    fn until(&self) -> Time {
+        self.transactions.coordinator.now.get() + 2 * self.deadline
+    }
+
     fn start<F: Future<Output = ()> + 'static>(
         &mut self,
         sponsor: Sponsor,
         work: impl FnOnce(Attempts) -> F,
     ) -> u32 {
-        let (context, timeout) = (Rc::clone(&self.context), 2 * self.deadline);
+        let (context, until) = (Rc::clone(&self.context), self.until());
         self.has_more = true;
         self.transactions
-            .start(context.wall_ms.get(), sponsor, |link| work(Attempts { link, context, timeout }))
+            .start(context.wall_ms.get(), sponsor, |link| work(Attempts { link, context, until }))
     }
 
     /// Takes a request that is for no single range. False: it is unknown.
@@ -102,7 +110,9 @@ impl Coordination {
             }
             (_, Request::Command(commit, id)) => {
                 let id = id.map(|(id, sequence)| (id.to_vec(), sequence));
-                self.start(Sponsor::Clients, |own| own.commit(commit, id, to));
+                let call = Call { commit, id, to, until: self.until() };
+                self.gathering.add(call, request.len(), self.context.routes.borrow().as_deref());
+                self.has_more = true;
             }
             _ => return false,
         }
@@ -173,6 +183,7 @@ impl Coordination {
     pub fn review(&mut self, host: &Host<'_>) {
         if host.table().bounds.is_some() || host.table().stated.is_some() {
             self.transactions.tick();
+            self.gathering.end_turns();
             self.follow_table(host);
             self.sweep(host);
             self.has_more = true;
@@ -197,6 +208,19 @@ impl Coordination {
         }
     }
 
+    /// Begins the transactions of the commands that are due, and returns whether there were any.
+    fn start_batches(&mut self) -> bool {
+        let due = self.gathering.take_due();
+        let has_any = !due.is_empty();
+        for batch in due {
+            let (retries, until) = (Rc::clone(&self.gathering.ready), batch.calls[0].until);
+            self.start(Sponsor::Clients, async move |own| {
+                Attempts { until, ..own }.commit(batch, &retries).await
+            });
+        }
+        has_any
+    }
+
     /// Lets the transactions go on, and adds their requests to those of the next turn.
     pub fn advance(&mut self, host: &mut Host<'_>, requests: &mut Vec<(RequestHead, Vec<u8>)>) {
         if !std::mem::take(&mut self.has_more) && self.transactions.count() == 0 {
@@ -205,6 +229,10 @@ impl Coordination {
         self.read_clock(host);
         self.mover.pace(&self.transactions, |bytes| host.pace_slots(bytes));
         self.has_more |= self.transactions.advance(host.pulse(), 0, |_| ());
+        let first = self.transactions.next_number();
+        if self.start_batches() {
+            self.has_more |= self.transactions.advance(host.pulse(), first, |_| ());
+        }
         self.has_more |= self.mover.pace(&self.transactions, |bytes| host.pace_slots(bytes));
         let coordinator = &self.transactions.coordinator;
         for Outgoing { id, kind, version, bytes } in coordinator.take_outgoing() {
@@ -227,6 +255,6 @@ impl Coordination {
 
     /// Whether a caller waits for a transaction.
     pub fn owes_answers(&self) -> bool {
-        self.transactions.of_clients().next().is_some()
+        self.transactions.of_clients().next().is_some() || !self.gathering.is_empty()
     }
 }

@@ -7,15 +7,20 @@
 //! | `order.rs` | the order of the writes to one key |
 //! | `following.rs` | a watch that follows its keys |
 //! | `parts.rs` | a command over several ranges, as one part for each |
-//! | `attempts.rs` | the transactions of a node: such commands, snapshots over ranges, and the end of leases |
+//! | `attempts.rs` | the transactions of a node: their attempts, snapshots over ranges, and the end of leases |
+//! | `gathering.rs`, `committing.rs` | the commands that share a transaction, and that transaction |
 //! | `spread.rs` | whether a spread map can begin to grow |
 //! | `coordination.rs` | what the front of a shard does for those, and for moves |
 
 #[cfg(feature = "node")]
 mod attempts;
 #[cfg(feature = "node")]
+mod committing;
+#[cfg(feature = "node")]
 mod coordination;
 pub(super) mod following;
+#[cfg(feature = "node")]
+mod gathering;
 mod order;
 #[cfg(feature = "node")]
 mod parts;

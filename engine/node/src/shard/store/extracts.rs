@@ -66,6 +66,7 @@ impl<D: Disk> Extracts<D> {
         let is_over = match extraction.filter(|own| own.order.to == group) {
             _ if is_installed => !cx.checkpoints.is_under_way(number),
             Some(extraction) => self.begin(cx, number, &extraction).is_none(),
+            None if cx.groups.table().moving().is_none() => false,
             None => {
                 self.awaiting.take_if(|(other, _)| *other != group);
                 now >= self.awaiting.get_or_insert((group, now)).1 + AWAITED_MAX
@@ -90,8 +91,8 @@ impl<D: Disk> Extracts<D> {
                 return Some(());
             }
         };
-        let slots = extraction.order.slots.clone();
-        let sieve = replica.machine().inspect(|machine| machine.sieve(extraction.id, slots))??;
+        let moving = extraction.moving.clone();
+        let sieve = replica.machine().inspect(|machine| machine.sieve(extraction.id, moving))??;
         let terms = ExtractTerms {
             group: replica.group(),
             id: FIRST_ENTRY,

@@ -3,7 +3,7 @@
 use runtime::Disk;
 
 use super::Intake;
-use crate::members::{Command, TableChange, Verdict};
+use crate::members::{Command, Verdict};
 use crate::moves::extraction::{extractor_for, moving_bytes};
 use crate::request::{Kind, Offer, Outcome, encoded};
 
@@ -34,12 +34,7 @@ impl<D: Disk> Intake<'_, D> {
     /// About how many bytes a split moves. `None`: the request is no split.
     fn moved_by(&self, request: &Offer<'_>) -> Option<u64> {
         let directory = &self.turn.directory;
-        match command_in(request)? {
-            Command::Table(TableChange::SplitAtKey { key, .. }) => {
-                Some(directory.groups.bytes(directory.table().group_of_key(&key)?) / 2)
-            }
-            other => Some(moving_bytes(directory, other.splits_at()?)),
-        }
+        Some(moving_bytes(directory, command_in(request)?.splits_at(&directory.table())?))
     }
 
     /// Whether this node's disk can take the moving keys and the log of a shard that was idle. A new group
@@ -57,7 +52,7 @@ impl<D: Disk> Intake<'_, D> {
             let split = command_in(request)?;
             let extractor = extractor_for(
                 &self.turn.directory,
-                split.splits_at()?,
+                split.splits_at(&self.turn.directory.table())?,
                 self.turn.settings.extract_bytes_min,
             )?;
             Some(Command::SplitByFiles { extractor, split: Box::new(split) }.encode())
