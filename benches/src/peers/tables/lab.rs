@@ -17,7 +17,7 @@ pub(super) struct Scope {
     /// A factor from 0.01 to 1000 for the data, and with it for any limit on memory, of `store`, `noise`, `large`, `tenfold`, `rewrite`, `expiry`, `replace`, `scripts`, `move`, `growth`, `memory` and `map`, and for the time of `ranges`.
     #[arg(long, default_value_t = 1.0, value_parser = parse_scale)]
     pub(super) scale: f64,
-    /// Of `shards`, `jobs`, `groups`, `pipelines` and `joins`, measure only the loads whose names contain this text.
+    /// Of `shards`, `jobs`, `groups`, `pipelines`, `joins` and `ranges`, measure only the loads whose names contain this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
 }

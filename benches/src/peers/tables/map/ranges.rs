@@ -1,4 +1,4 @@
-//! A growing map: its rate on eight shards over one and on nine nodes over three, and the cost of a transaction over two ranges.
+//! A growing map: its rate on eight shards over one and on nine nodes over three, and the costs of a transaction over two ranges and of a move.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -14,6 +14,8 @@ use crate::peers::tables::figures::Figures;
 use crate::peers::tables::lab::Lab;
 
 const KEYS: u64 = 100_000;
+/// The keys of the map whose upper half moves.
+const LARGE_KEYS: u64 = 4_000_000;
 /// The time for which the map may split by itself before its rate counts.
 const SPLIT_TIME: Duration = Duration::from_secs(60);
 /// The time for which it may spread over new nodes.
@@ -139,8 +141,7 @@ fn transfer(map: &Map, letter: u8) -> Result<u64> {
     Ok(wait(futures_util::future::try_join_all((0..TRANSFERS).map(one)))?.into_iter().sum())
 }
 
-pub(in crate::peers::tables) fn measure(lab: &Lab<'_>) -> Result<Figures> {
-    let mut figures = Figures::default();
+fn compare_shards(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
     let puts = |side: usize| {
         let node = Node::start(lab, [1, 8][side])?.held()?;
         wait(node.engine.grow_map())?;
@@ -154,22 +155,65 @@ pub(in crate::peers::tables) fn measure(lab: &Lab<'_>) -> Result<Figures> {
         figures.note("the ratio of these", eight / one);
         figures.note("the ranges by then", ranges as f64);
     }
-    for _ in 0..lab.scope.rounds {
-        grow(lab, &mut figures)?;
-        let node = Node::start(lab, 2)?;
-        let (engine, map) = (&node.engine, node.engine.map()?);
-        let cpu_us = |letter| cell("transfers", || transfer(&map, letter)).map(|(.., cpu_us)| cpu_us);
-        figures.note("µs of CPU for a transfer in a map that does not grow", cpu_us(b'b')?);
-        wait(engine.grow_map())?;
-        wait(engine.split_map(b"m"))?;
-        ensure!(
-            testkit::poll::until(Instant::now() + SPLIT_TIME, || engine.map_ranges().len() > 1),
-            "the split does not end"
-        );
-        let [within, between] = [cpu_us(b'b')?, cpu_us(b'z')?];
-        figures.note("within one range", within);
-        figures.note("between two ranges", between);
-        figures.note("the ratio of these two", between / within);
+    Ok(())
+}
+
+fn await_ranges(engine: &Engine, count: usize) -> Result<()> {
+    let has_all = || engine.map_ranges().len() == count;
+    ensure!(testkit::poll::until(Instant::now() + SPREAD_TIME, has_all), "the move does not end");
+    Ok(())
+}
+
+fn compare_transfers(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
+    let node = Node::start(lab, 2)?;
+    let (engine, map) = (&node.engine, node.engine.map()?);
+    let cpu_us = |letter| cell("transfers", || transfer(&map, letter)).map(|(.., cpu_us)| cpu_us);
+    figures.note("µs of CPU for a transfer in a map that does not grow", cpu_us(b'b')?);
+    wait(engine.grow_map())?;
+    wait(engine.split_map(b"m"))?;
+    await_ranges(engine, 2)?;
+    let [within, between] = [cpu_us(b'b')?, cpu_us(b'z')?];
+    figures.note("within one range", within);
+    figures.note("between two ranges", between);
+    figures.note("the ratio of these two", between / within);
+    Ok(())
+}
+
+/// Has half of a large map leave as files, and come back through the log.
+fn compare_moves(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
+    let (node, keys) = (Node::start(lab, 2)?, lab.scaled(LARGE_KEYS));
+    let (engine, map) = (&node.engine, node.engine.map()?);
+    cell("load", || Ok(wait(map.load((0..keys).map(pair))).map(|_| keys)?))?;
+    wait(engine.grow_map())?;
+    let mut note = |rows: [&'static str; 2], order: &dyn Fn() -> Result<()>, ranges| {
+        let (_, rate, cpu_us) =
+            cell("move", || order().and_then(|()| await_ranges(engine, ranges)).map(|()| 1))?;
+        figures.note(rows[0], 1.0 / rate);
+        figures.note(rows[1], cpu_us / 1e6);
+        anyhow::Ok(())
+    };
+    // The size of the range, which chooses the way, is measured from time to time.
+    put(&map, CELL_TIME)?;
+    note(
+        ["seconds of a split of 4 million keys", "seconds of its CPU"],
+        &|| Ok(wait(engine.split_map(&[0x80]))?),
+        2,
+    )?;
+    let ranges = engine.map_ranges();
+    let merge = || Ok(wait(engine.merge_groups(ranges[1].0, ranges[0].0))?);
+    note(["seconds of the merge back", "seconds of CPU for that"], &merge, 1)
+}
+
+pub(in crate::peers::tables) fn measure(lab: &Lab<'_>) -> Result<Figures> {
+    type Comparison = fn(&Lab<'_>, &mut Figures) -> Result<()>;
+    let mut figures = Figures::default();
+    if lab.wants("shards") {
+        compare_shards(lab, &mut figures)?;
+    }
+    let others: [(_, Comparison); 3] =
+        [("nodes", grow), ("transfers", compare_transfers), ("moves", compare_moves)];
+    for (_, compare) in others.into_iter().filter(|(name, _)| lab.wants(name)) {
+        (0..lab.scope.rounds).try_for_each(|_| compare(lab, &mut figures))?;
     }
     Ok(figures)
 }
