@@ -85,7 +85,7 @@ pub(super) struct Shared {
 pub(super) enum Copying {
     /// Before the lock: all keys of a step, and then [`CATCHING_ROUNDS`] at most.
     Step,
-    /// Before the lock: all, until a round leaves nothing. After an extract the source group gives up if the changes are too many.
+    /// Before the lock: all, until a round leaves nothing. After an extract the source group may give up if the changes are too many.
     All,
     /// All that is left.
     Locked,

@@ -65,18 +65,22 @@ impl Export {
         if self.round == 0 || runtime::mutant!("growing.change_not_sent_again") {
             return;
         }
-        let replies = reply_keys();
+        let (replies, mut noted_bytes) = (reply_keys(), 0);
         for (start, end) in &effect.writes.cleared {
             let cleared = Span { start: start.clone(), end: end.clone() };
             let own = self.spans.iter().filter(|span| **span != replies).map(|span| span.and(&cleared));
-            self.cleared.extend(own.filter(|span| !span.is_empty()));
+            for span in own.filter(|span| !span.is_empty()) {
+                noted_bytes += NOTE_BYTES + span.start.len() + span.end.as_ref().map_or(0, Vec::len);
+                self.cleared.push(span);
+            }
         }
         for key in effect.writes.keys.keys().map(Vec::as_slice).chain(effect.dated().map(|(key, _)| key)) {
             let is_in = |spans: &[Span]| spans.iter().any(|span| span.contains(key));
             if is_in(&self.spans) && !is_in(&self.unsent) && self.changed.insert(key.to_vec()) {
-                self.surveyed_bytes.iter_mut().for_each(|bytes| *bytes += NOTE_BYTES + key.len());
+                noted_bytes += NOTE_BYTES + key.len();
             }
         }
+        self.surveyed_bytes = self.surveyed_bytes.map(|bytes| bytes + noted_bytes);
         if self.surveyed_bytes > Some(SURVEYED_BYTES_MAX) {
             *self = Export::default();
         }

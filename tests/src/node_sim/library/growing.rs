@@ -138,7 +138,7 @@ fn end(mut programs: Programs) {
 async fn race(maps: [Map; 2], tasks: Tasks, mut random: Rng) {
     for _ in 0..40 {
         let pairs = [(); 3].map(|()| {
-            let name = random.u64(..).to_be_bytes();
+            let name = random.u64(..).to_le_bytes();
             let keys = [2, 0xfe].map(|first| [&[first], &name[..]].concat());
             let batch = |side: usize| Batch::new().require_missing(&*keys[1 - side]).put(&*keys[side], "");
             [0, 1].map(|side| (maps[side].commit(batch(side)), keys[side].clone()))

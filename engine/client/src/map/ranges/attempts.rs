@@ -101,40 +101,52 @@ pub(super) fn judge<'a>(
 }
 
 impl Attempts {
-    /// Makes one attempt, by the newest routes.
-    pub(super) async fn once<T>(
+    /// Repeats an attempt, each by the newest routes, until it has a result, a step fails, or the time is up.
+    pub(super) async fn persist<T>(
         &self,
         attempt: impl AsyncFn(&Routes) -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        self.link.begin_anew();
-        let routes = self.context.routes.borrow().clone();
-        attempt(&*routes.ok_or(Trouble::Failed(Outcome::Outdated))?).await
-    }
-
-    /// Repeats an attempt until it has an answer, or the time is up.
-    pub(super) async fn repeat<T>(
-        &self,
-        attempt: impl AsyncFn(&Routes) -> Result<T, Trouble>,
-    ) -> Result<T, Outcome> {
-        let (link, until) = (&self.link, self.until);
+        let link = &self.link;
+        link.begin_anew();
         loop {
-            let trouble = match self.once(&attempt).await {
+            let routes = self.context.routes.borrow().clone().ok_or(Trouble::Failed(Outcome::Outdated))?;
+            let trouble = match attempt(&routes).await {
                 Ok(result) => return Ok(result),
                 Err(Trouble::Slow) => link.wait_without_locks().await,
                 Err(trouble) => trouble,
             };
             let ranges = link.ranges.borrow().clone();
             link.begin_anew();
+            let has_failed = match trouble {
+                Trouble::Failed(Outcome::Outdated) => *link.ranges.borrow() == ranges,
+                other => matches!(other, Trouble::Failed(_)),
+            };
+            if has_failed || link.now() >= self.until {
+                return Err(trouble);
+            }
+        }
+    }
+
+    /// The same, and also after the failure of a step that may pass.
+    pub(super) async fn repeat<T>(
+        &self,
+        attempt: impl AsyncFn(&Routes) -> Result<T, Trouble>,
+    ) -> Result<T, Outcome> {
+        loop {
+            let trouble = match self.persist(&attempt).await {
+                Ok(result) => return Ok(result),
+                Err(trouble) => trouble,
+            };
+            let is_late = self.link.now() >= self.until;
             match trouble {
                 Trouble::Failed(
                     outcome @ (Outcome::NoSpace | Outcome::NotKnown | Outcome::Stopped | Outcome::Stopping),
                 ) => {
                     return Err(outcome);
                 }
-                Trouble::Failed(Outcome::Busy) if link.now() >= until => return Err(Outcome::Busy),
-                _ if link.now() >= until => return Err(Outcome::Refused),
-                Trouble::Failed(_) if *link.ranges.borrow() == ranges => link.pause(PAUSE).await,
-                _ => {}
+                Trouble::Failed(Outcome::Busy) if is_late => return Err(Outcome::Busy),
+                _ if is_late => return Err(Outcome::Refused),
+                _ => self.link.pause(PAUSE).await,
             }
         }
     }

@@ -53,15 +53,12 @@ impl Attempts {
             turn.take();
             ending
         };
-        let ending = match calls.len() {
-            1 => self.repeat(attempt).await,
-            _ => match self.once(attempt).await {
-                Ok(ending) => Ok(ending),
-                Err(_) => {
-                    self.link.begin_anew();
-                    return retries.borrow_mut().extend(calls.into_iter().map(|call| vec![call].into()));
-                }
-            },
+        let ending = if calls.len() == 1 {
+            self.repeat(attempt).await
+        } else if let Ok(ending) = self.persist(attempt).await {
+            Ok(ending)
+        } else {
+            return retries.borrow_mut().extend(calls.into_iter().map(|call| vec![call].into()));
         };
         let is_committed = matches!(ending, Ok(Ending::Committed(_)));
         let fail = |outcome| calls.iter().for_each(|call| self.reply(call.to, Err(outcome)));

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use machine::Machine;
 use machine::call::request::{self, Id};
+use machine::{Footprint, Machine};
 use net::steps::Claim;
 use node::ordered::claim_of;
 use node::request::ReplyTo;
@@ -37,9 +37,23 @@ impl Call {
     pub(super) fn is_dated(&self) -> bool {
         self.commit.clauses.contains(&Clause::Dated)
     }
+
+    /// `None`: it shares no transaction, as it needs more than some keys and spans within their ranges.
+    fn likeness(&self, footprint: &Footprint, routes: &Routes) -> Option<Likeness> {
+        let is_of_keys = |clause: &Clause| {
+            matches!(clause, Clause::Reads(..) | Clause::Revision(..) | Clause::Add(..) | Clause::SparesId)
+        };
+        self.commit.clauses.iter().all(is_of_keys).then_some(())?;
+        let mut ranges =
+            Option::<Vec<_>>::from_iter(footprint.spans.iter().map(|span| routes.of_span(span)))?;
+        ranges.extend(self.id().filter(|(_, sequence)| *sequence == 0).map(|(id, _)| routes.of(id)));
+        ranges.sort_unstable();
+        ranges.dedup();
+        Some((ranges, MapMachine::only_removes(&self.commit)))
+    }
 }
 
-/// What commands must have in common: the ranges of their keys, and whether a full disk takes them.
+/// What commands must have in common: their ranges, and whether a full disk takes them.
 type Likeness = (Vec<Route>, bool);
 
 /// Commands that have no key in common.
@@ -77,18 +91,13 @@ impl Gathering {
     /// Takes a command whose request has some `bytes`.
     pub(super) fn add(&mut self, call: Call, bytes: usize, routes: Option<&Routes>) {
         let alone = |call| self.ready.borrow_mut().push(vec![call].into());
-        let Some(routes) = routes.filter(|_| bytes <= BYTES_MAX && !call.is_dated()) else {
+        let footprint = request::footprint::<MapMachine>(&call.commit, call.id());
+        let Some(likeness) =
+            routes.filter(|_| bytes <= BYTES_MAX).and_then(|routes| call.likeness(&footprint, routes))
+        else {
             return alone(call);
         };
-        let footprint = request::footprint::<MapMachine>(&call.commit, call.id());
-        let mut ranges = Vec::from_iter(footprint.spans.iter().map(|span| routes.of(&span.start)));
-        ranges.sort_unstable();
-        ranges.dedup();
-        let claim = claim_of(footprint);
-        if claim.is_whole {
-            return alone(call);
-        }
-        let open = self.open.entry((ranges, MapMachine::only_removes(&call.commit))).or_default();
+        let (open, claim) = (self.open.entry(likeness).or_default(), claim_of(footprint));
         if open.claim.excludes(&claim) && !machine::mutant!("growing.rivals_share_transaction") {
             return alone(call);
         }
@@ -109,12 +118,15 @@ impl Gathering {
     pub(super) fn take_due(&mut self) -> Vec<Batch> {
         let mut due = self.ready.take();
         self.under_way.retain(|_, turn| turn.strong_count() > 0);
-        let is_free = |likeness: &Likeness, _: &mut Open| !self.under_way.contains_key(likeness);
-        for (likeness, open) in Vec::from_iter(self.open.extract_if(.., is_free)) {
-            let batch = Batch::from(open.calls);
-            self.under_way.insert(likeness, Rc::downgrade(&batch.turn));
-            due.push(batch);
-        }
+        self.open.retain(|likeness, open| {
+            let waits = self.under_way.contains_key(likeness);
+            if !waits {
+                let batch = Batch::from(std::mem::take(&mut open.calls));
+                self.under_way.insert(likeness.clone(), Rc::downgrade(&batch.turn));
+                due.push(batch);
+            }
+            waits
+        });
         due
     }
 
