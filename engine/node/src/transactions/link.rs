@@ -356,8 +356,7 @@ impl Link {
                     return trouble;
                 }
                 let needed = 2 * self.now().saturating_sub(self.locked_at.get());
-                let times = if runtime::mutant!("locks.patience_is_bounded") { 1 } else { 2 };
-                self.patience.update(|last| needed.clamp(last, PATIENCE_LEAP_MAX.max(times * last)));
+                self.patience.update(|last| needed.clamp(last, PATIENCE_LEAP_MAX.max(2 * last)));
                 return Trouble::Lost;
             }
         }

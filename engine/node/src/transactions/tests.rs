@@ -247,3 +247,30 @@ fn a_new_leader_keeps_a_prepared_range_locked_and_a_recovery_ends_all_groups_ali
         );
     }
 }
+
+#[test]
+fn a_group_that_always_takes_three_seconds_is_locked_beside_another() {
+    let (mut cluster, waits) = (Cluster::new(usize::MAX), Rc::new(RefCell::new(Vec::new())));
+    let (claim, noted) = (Claim { spans: vec![Span::of_key(b"k")], ..Claim::default() }, Rc::clone(&waits));
+    cluster.transactions.start(1, Sponsor::Cluster, async move |link| {
+        loop {
+            link.begin_anew();
+            noted.borrow_mut().push(link.patience().as_millis());
+            let round = GROUPS.map(|group| (group, claim.clone(), Vec::new()));
+            if link.lock(round.into(), false, link.patience()).await.is_ok() {
+                return;
+            }
+            link.wait_without_locks().await;
+        }
+    });
+    let (pulse, mut queue) = (Pulse::new(|| Duration::ZERO, u64::MAX / 2), Vec::new());
+    for tick in 0..200 {
+        cluster.transactions.coordinator.now.set(raft::Time(tick * 100_000));
+        cluster.transactions.tick();
+        cluster.transactions.advance(&pulse, 0, |_| ());
+        let due = |step: Outgoing| (tick + if step.id.group == GROUPS[1] { 30 } else { 0 }, step);
+        queue.extend(cluster.transactions.coordinator.take_outgoing().into_iter().map(due));
+        queue.extract_if(.., |(at, _)| *at <= tick).for_each(|(_, step)| cluster.lead(step));
+    }
+    assert_eq!((cluster.transactions.count(), &waits.borrow()[..]), (0, &[200, 1000, 2000, 4000][..]));
+}

@@ -1,6 +1,6 @@
 //! A map whose ranges split and merge all the time, beside the programs that use it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -514,31 +514,27 @@ pub fn writes_keep_their_order(mut random: Rng, trace: Trace) {
     end(programs);
 }
 
-/// All logs take 0.4 s or 1.2 s for a write, so a lock waits longer than the first patience. The map splits, and gives a snapshot.
+/// All logs take 0.4 s for a write, so a lock waits longer than the first patience. The map splits, and gives a snapshot.
 pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     let mut programs = growing(&mut random, trace, count_boundaries());
     let counter = Counter::of(&mut programs, 0, &Arc::default());
     let (writer, reader) = (counter.clone(), counter.clone());
     programs.regrouper = None;
     counter.tasks.spawn(async move {
-        let mut open = VecDeque::new();
         while !writer.observed().is_over {
-            open.extend(count_boundaries().into_iter().map(|key| writer.map.put(key, "")));
-            for answer in open.drain(..open.len().saturating_sub(4000)) {
-                let _may_fail = answer.await;
-            }
+            count_boundaries().into_iter().for_each(|key| drop(writer.map.put(key, "")));
             writer.pause(20).await;
         }
     });
-    let (mut is_read, write_us) = (false, [400_000, 1_200_000][random.usize(..2)]);
+    let mut is_read = false;
     let is_over = (0..150).any(|_| {
         (0..programs.script.world.machines.len())
-            .for_each(|machine| programs.script.slow_log(machine, write_us - 5000));
+            .for_each(|machine| programs.script.slow_log(machine, 395_000));
         for change in [TableChange::Grow, TableChange::SplitAtKey { key: b"d".into(), shards: 2 }] {
             let node = programs.script.world.machines[0].running().expect("no node stops");
             ringraft::simulation::order(node, &Command::Table(change));
         }
-        programs.pass(write_us);
+        programs.pass(400_000);
         let has_split = programs.script.world.table().is_some_and(|table| table.key_ranges().count() > 1);
         if has_split && !std::mem::replace(&mut is_read, true) {
             let reader = reader.clone();
