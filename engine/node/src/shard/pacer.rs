@@ -6,6 +6,7 @@
 //! | work | idle | under load | when checkpoints lag |
 //! |---|---|---|---|
 //! | flush | no limit | `--save-mib-per-second`, or twice the log's rate | no limit, more slices a turn |
+//! | a flush that a split awaits | no limit | the same, or the pace of moving slots | the same |
 //! | compaction | no limit | `--save-mib-per-second`, or eight times the rate of all logs | no limit while a group has many runs |
 //! | the zeros of a new segment file | no limit | as fast as the log uses its room up | |
 //! | maintenance | 4 slices a turn | optional work: a slice in 8 ms | as many slices as a flush |
@@ -136,6 +137,8 @@ pub(super) struct Pacer {
     measured: (Time, u64),
     is_review_due: bool,
     flush: Rc<RefCell<FlushGate>>,
+    /// A split has awaited a flush since the last measurement.
+    is_flush_awaited: bool,
     compaction: Rc<RefCell<FlushGate>>,
     /// Some shard of the node is under load.
     is_node_loaded: bool,
@@ -169,6 +172,7 @@ impl Pacer {
             measured: (now, 0),
             is_review_due: false,
             flush: Rc::new(gate(FLUSH_BURST_BYTES, hurries).into()),
+            is_flush_awaited: false,
             compaction: Rc::new(gate(COMPACTION_BURST_BYTES, Rc::default()).into()),
             is_node_loaded: false,
             throttle: Throttle::default(),
@@ -188,16 +192,19 @@ impl Pacer {
         if activity.has_transfers {
             self.set_send_rate(now);
         }
+        let of_split = if self.is_flush_awaited { self.send_pace.of_slots() } else { 0 };
         let mut gate = self.flush.borrow_mut();
         if is_measured {
-            let rate = self.log_rate.saturating_mul(FLUSH_TIMES_LOG).max(self.flush_rate_min);
+            self.is_flush_awaited = false;
+            let rate = self.log_rate.saturating_mul(FLUSH_TIMES_LOG).max(self.flush_rate_min).max(of_split);
             gate.limit.set_rate(since_start(now), rate);
         }
         if is_measured || !gate.waiting.is_empty() {
             gate.hurry = hurry();
             gate.hurries.set(gate.hurry.is_some());
         }
-        gate.begin_turn(now, now < self.loaded_until);
+        // The steps of a split are requests too, and must not slow its own flush.
+        gate.begin_turn(now, now < self.loaded_until && of_split < TRANSFER_BYTES_PER_SECOND);
         if self.has_compaction() {
             self.compaction.borrow_mut().begin_turn(now, self.is_node_loaded);
         }
@@ -262,12 +269,13 @@ impl Pacer {
             return Err(now + wait);
         }
         // The budget's rate follows the log, which a move itself fills. So the round pays for the time that it takes at the pace.
-        let pace = if self.send_pace.has_clients() {
-            self.send_pace.bytes_per_second()
-        } else {
-            TRANSFER_BYTES_PER_SECOND
-        };
-        self.take(now, Transfer::Send, bytes.saturating_mul(rate) / pace)
+        self.take(now, Transfer::Send, bytes.saturating_mul(rate) / self.send_pace.of_slots())
+    }
+
+    /// Gives flushes the pace of a slot move, since a split by files awaits one. It lasts until the next measurement.
+    pub(super) fn note_awaited_flush(&mut self) {
+        self.is_flush_awaited = true;
+        self.send_pace.note(Demand::Unmet);
     }
 
     /// When a chore may take its next step.
@@ -347,7 +355,12 @@ impl Pacer {
         let gate = self.flush.borrow();
         let flush = if gate.waiting.is_empty() { Time::NEVER } else { gate.due.min(self.loaded_until) };
         // A step may meet its limit after this turn, on a shard that has no other reason for a turn.
-        if self.has_compaction() && self.is_node_loaded { flush.min(now + REST) } else { flush }
+        let is_flushing = gate.is_limited && Rc::strong_count(&self.flush) > 1 && gate.waiting.is_empty();
+        if is_flushing || self.has_compaction() && self.is_node_loaded {
+            flush.min(now + REST)
+        } else {
+            flush
+        }
     }
 }
 
@@ -560,6 +573,22 @@ mod tests {
         pacer.observe(pacer.deadline(Time::NEVER), activity(false, 0), || None);
         assert_eq!(pacer.deadline(Time::NEVER), Time::NEVER);
         assert!(poll_one(u64::from(u32::MAX)), "nobody is served");
+    }
+
+    #[test]
+    fn a_flush_beside_few_requests_gets_turns_and_one_that_a_split_awaits_its_pace() {
+        let (mut pacer, now) = (pacer(), Time(2_000_000));
+        let _flush = Rc::clone(&pacer.flush);
+        pacer.observe(now, activity(true, 0), || None);
+        pacer.follow_latencies(Distribution::default);
+        assert_eq!((pacer.deadline(now), rest(&pacer)), (now + REST, Some(REST)));
+        pacer.note_awaited_flush();
+        pacer.observe(now, activity(true, 0), || None);
+        assert_eq!((pacer.deadline(now), rest(&pacer)), (Time::NEVER, None), "the requests are of no client");
+        [3, 4]
+            .into_iter()
+            .for_each(|second| pacer.observe(Time(second * 1_000_000), activity(true, 0), || None));
+        assert_eq!(rest(&pacer), Some(REST), "the split has ended");
     }
 
     #[test]

@@ -54,9 +54,9 @@ impl SendPace {
         self.bytes_per_second
     }
 
-    /// Whether the node's leaders served clients before the last review.
-    pub(super) fn has_clients(&self) -> bool {
-        self.has_clients
+    /// The pace of moving slots. It is the highest if the node's leaders served no clients before the last review.
+    pub(super) fn of_slots(&self) -> u64 {
+        if self.has_clients { self.bytes_per_second } else { TRANSFER_BYTES_PER_SECOND }
     }
 
     pub(super) fn note(&mut self, demand: Demand) {
@@ -120,9 +120,9 @@ mod tests {
         let mut pace = SendPace::new(&Options::default());
         assert_eq!(settle(&mut pace, Demand::Unmet, |_| 2000), 8..=8);
         assert_eq!(settle(&mut pace, Demand::Unmet, |_| 500), 256..=256);
-        assert!(pace.has_clients());
+        assert_eq!(pace.of_slots(), pace.bytes_per_second());
         pace.review(pace.seen);
-        assert!(!pace.has_clients());
+        assert_eq!(pace.of_slots(), TRANSFER_BYTES_PER_SECOND);
     }
 
     #[test]

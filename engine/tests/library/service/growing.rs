@@ -420,7 +420,11 @@ fn a_large_range_travels_as_files_with_its_ids_leases_and_history() {
         (format!("{key:04}").into_bytes(), value)
     };
     wait(map.load((0..3000).map(pair))).unwrap();
-    wait(map.transact(async |tx| Ok::<_, ringraft::MapError>(tx.delete_range("2000".."2900")))).unwrap();
+    let delete = async |tx: &ringraft::Transaction| {
+        tx.delete_range("2000".."2900");
+        Ok::<_, ringraft::MapError>(())
+    };
+    wait(map.transact(delete)).unwrap();
     let (cursor, lease) = (map.snapshot().wait().unwrap().cursor(), map.lease(PATIENCE).wait().unwrap());
     map.put_leased("leased", "", &lease).wait().unwrap();
     map.commit(Batch::new().put("once", "first").once("id")).wait().unwrap();

@@ -15,7 +15,7 @@ use crate::peers::tables::lab::Lab;
 
 const KEYS: u64 = 100_000;
 /// The keys of the map whose upper half moves.
-const LARGE_KEYS: u64 = 4_000_000;
+const LARGE_KEYS: u64 = 8_000_000;
 /// The time for which the map may split by itself before its rate counts.
 const SPLIT_TIME: Duration = Duration::from_secs(60);
 /// The time for which it may spread over new nodes.
@@ -195,7 +195,7 @@ fn compare_moves(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
     // The size of the range, which chooses the way, is measured from time to time.
     put(&map, CELL_TIME)?;
     note(
-        ["seconds of a split of 4 million keys", "seconds of its CPU"],
+        ["seconds of a split of 8 million keys", "seconds of its CPU"],
         &|| Ok(wait(engine.split_map(&[0x80]))?),
         2,
     )?;

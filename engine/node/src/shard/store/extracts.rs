@@ -204,6 +204,7 @@ fn hold_checkpoint<D: Disk>(cx: &mut Context<'_, D>, extraction: &Extraction) {
         return;
     }
     *stage = Stage::Flushing(index);
+    cx.turn.pacer.note_awaited_flush();
     cx.checkpoints.note_awaited(cx.groups, number);
     if !cx.checkpoints.is_under_way(number) {
         cx.checkpoints.request(cx.turn, cx.groups, number);
