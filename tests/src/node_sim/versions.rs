@@ -169,11 +169,7 @@ const SHORT_BYTES_MAX: usize = 20;
 impl<A: App> App for Versioned<A> {
     passes_on_app!();
 
-    fn sieve(
-        &self,
-        id: net::steps::TransactionId,
-        moving: ringraft::simulation::Moving,
-    ) -> Option<Box<dyn snapshot::Sieve>> {
+    fn sieve(&self, id: net::steps::TransactionId, moving: app::Moving) -> Option<Box<dyn snapshot::Sieve>> {
         self.machine.sieve(id, moving)
     }
 

@@ -251,11 +251,7 @@ impl<S> Witnessed<S> {
 impl<S: App> App for Witnessed<S> {
     passes_on_app!();
 
-    fn sieve(
-        &self,
-        id: net::steps::TransactionId,
-        moving: ringraft::simulation::Moving,
-    ) -> Option<Box<dyn snapshot::Sieve>> {
+    fn sieve(&self, id: net::steps::TransactionId, moving: app::Moving) -> Option<Box<dyn snapshot::Sieve>> {
         // All keys of an extract are hidden, so it restores as an empty state.
         LEDGER.with_borrow_mut(|ledger| ledger.digests.insert((self.group, 0), self.last));
         self.machine.sieve(id, moving)

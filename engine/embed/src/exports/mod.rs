@@ -32,7 +32,7 @@ pub mod resp {
 /// A whole node without threads, sockets and a clock, for the simulator of `ringraft-tests`.
 #[cfg(feature = "simulation")]
 pub mod simulation {
-    pub use ::node::members::{Command, Moving, PlacingChange, ReplicaMove, TableChange};
+    pub use ::node::members::{Command, PlacingChange, ReplicaMove, TableChange};
     pub use ::node::simulation::*;
     pub use client::link::tasks::Tasks;
     pub use server::kv::saved::{each_saved_key, range_tombstones};

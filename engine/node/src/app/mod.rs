@@ -39,7 +39,6 @@ use snapshot::{Attempts, Lookups, Maintenance, Progress, Sieve, caught};
 
 use crate::base::level::Level;
 use crate::base::serial::Serial;
-use crate::members::Moving;
 use rounds::{RoundBundle, Shares};
 use traffic::Traffic;
 
@@ -49,6 +48,15 @@ pub use read_snapshots::{Demand, ReadSnapshots};
 pub use setup::{Admission, Setup, SharedSetup, Valid};
 pub use storage::{HEAD_KEY, Head, Storage, Stored};
 pub use versions::SharedVersions;
+
+/// What a split or a merge moves, as its groups know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Moving {
+    /// Hash slots.
+    Slots(Range<u16>),
+    /// A range of a growing map.
+    Keys(machine::Span),
+}
 
 /// The most requests that a machine is asked to prefetch for at a time. More would push the data of the first ones out of
 /// the processor's caches again.

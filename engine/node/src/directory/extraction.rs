@@ -6,7 +6,8 @@ use net::steps::TransactionId;
 use raft::Index;
 use snapshot::{Encoding, HeldCheckpoint};
 
-use crate::members::{MoveOrder, Moving};
+use crate::app::Moving;
+use crate::members::MoveOrder;
 
 /// What a mover shares with the stores of the two groups. It ends with the mover's step.
 pub(crate) struct Extraction {

@@ -49,5 +49,5 @@ pub use skips::{GroupEntry, Stop, names_behind, read_words};
 pub use state::{Member, MemberState};
 pub use state::{Members, Node};
 pub(crate) use table::Founders;
-pub use table::{MoveOrder, Moving, Table, TableChange};
+pub use table::{MoveOrder, Table, TableChange};
 pub(crate) use versions::{Lineage, Program};

@@ -20,6 +20,7 @@ use super::bounds::{self, Bounds};
 use super::command::Verdict;
 use super::encoding::{Fields, Malformed, put_long_bytes, put_u16, put_u64};
 use super::placing::Placing;
+use crate::app::Moving;
 use crate::base::placement::Placement;
 
 /// The bits in the state of an encoded table which say that it has bounds, and stated ones.
@@ -38,15 +39,6 @@ pub struct MoveOrder {
     pub to: GroupId,
     /// All of them, also those that have moved already.
     pub slots: Range<u16>,
-}
-
-/// What an order moves, as its groups know it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Moving {
-    /// Hash slots.
-    Slots(Range<u16>),
-    /// A range of a growing map.
-    Keys(machine::Span),
 }
 
 /// A command of group 0 about the table. `founded` is the number of groups that the cluster began with.

@@ -21,10 +21,11 @@ use raft::{GroupId, NodeId};
 
 use super::mover::{Cargo, Copying, Mover};
 use super::steps::{Left, Move};
+use crate::app::Moving;
 use crate::base::level::EXTRACTS;
 use crate::directory::Directory;
 use crate::directory::extraction::{Extraction, Stage};
-use crate::members::{Command, MoveOrder, Moving, TableChange};
+use crate::members::{Command, MoveOrder, TableChange};
 use crate::transactions::{MALFORMED, Trouble};
 
 /// An extract of hash slots reads the whole checkpoint, so it is to have one part in this many of the slots at least.

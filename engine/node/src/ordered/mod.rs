@@ -32,10 +32,9 @@ pub use self::participating::{Chores, Prepared, claim_of};
 use self::sieve::RangeSieve;
 use self::snapshots::Offers;
 use crate::app::{
-    Addressee, Ahead, App, Conditions, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter, Pass,
-    Ran, ReadSnapshots, SharedVersions, Status, Stored, Verdict, traffic::Traffic,
+    Addressee, Ahead, App, Conditions, Counts, Decided, Events, HEAD_KEY, Head, Intake, Locks, Matter,
+    Moving, Pass, Ran, ReadSnapshots, SharedVersions, Status, Stored, Verdict, traffic::Traffic,
 };
-use crate::members::Moving;
 use crate::transactions::{Ledger, Participant};
 
 /// The byte in front of each undated value in the store, and of a head that has only the time.

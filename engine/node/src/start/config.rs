@@ -24,6 +24,8 @@ use crate::tls::Tls;
 
 /// The default size of a log's files. A node with little memory flushes so often that half of it is ample.
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// The part of a segment that its longest entry leaves for headers.
+const SEGMENT_SLACK_BYTES: u64 = 16 << 10;
 const LITTLE_MEMORY_BYTES: u64 = 512 << 20;
 
 /// Everything that a node is started with.
@@ -169,7 +171,9 @@ impl Config {
             boot: data_dir.boot(),
             options: Arc::new(self.options.clone()),
             deadline_us: u64::try_from(self.options.deadline.as_micros()).unwrap_or(u64::MAX),
-            entry_bytes_max: crate::request::origin::REQUEST_BYTES_MAX,
+            entry_bytes_max: usize::try_from(self.segment_bytes().saturating_sub(SEGMENT_SLACK_BYTES))
+                .unwrap_or(usize::MAX)
+                .min(crate::request::origin::REQUEST_BYTES_MAX),
             fetches_ahead: true,
             extract_bytes_min: budget.snapshot_after_bytes / 4,
             units_per_look: runtime::pulse::UNITS_PER_LOOK,

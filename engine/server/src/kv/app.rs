@@ -319,9 +319,9 @@ impl App for Kv {
     fn sieve(
         &self,
         id: net::steps::TransactionId,
-        moving: node::members::Moving,
+        moving: node::app::Moving,
     ) -> Option<Box<dyn snapshot::Sieve>> {
-        let node::members::Moving::Slots(slots) = moving else { return None };
+        let node::app::Moving::Slots(slots) = moving else { return None };
         Some(Box::new(super::moving::SlotSieve::new(id, slots)))
     }
 
