@@ -69,3 +69,9 @@ fn every_mark_and_every_mutant_stands_in_its_table() {
     assert!(MET_BY.iter().all(|(name, _)| table.contains(*name)), "a seed for a mutant that is none");
     assert!(PLAYED.iter().all(|(name, _)| table.contains(*name)), "a script for a mutant that is none");
 }
+
+/// Beside a split, a pipeline of this life changes more bytes than a segment of its log holds.
+#[test]
+fn a_transaction_that_exceeds_a_segment_travels_in_pieces() {
+    run::seed(3_411_100_005, &Trace::silent()).unwrap();
+}
