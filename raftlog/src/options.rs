@@ -21,7 +21,7 @@ pub struct Options {
     pub shard_count: u32,
     /// The data directory's identity. Written into every segment; another store's segments are refused.
     pub store_uuid: [u8; 16],
-    /// Size of new segment files: a multiple of 4096. Also bounds one batch, hence one entry.
+    /// Size of new segment files: a multiple of 4096. A larger entry waits for a file of its own size, which counts as one segment.
     pub segment_bytes: u64,
     /// The size of a new log's first files, if it is smaller. Each file that fills up makes the next new one four times as large.
     pub first_segment_bytes: u64,

@@ -103,6 +103,23 @@ fn large_writes_are_slowed_down_and_not_refused() {
 }
 
 #[test]
+fn a_value_may_be_larger_than_the_whole_log() {
+    let args = ["--segment-bytes", "1048576", "--log-bytes-max", "8388608"].map(Into::into).into();
+    let mut cluster = started(&Options { args, share: Share::Machine, ..Options::default() });
+    let values = [b'a', b'b', b'c'].map(|byte| vec![byte; 10 << 20]);
+    for (id, value) in cluster.ids().zip(&values) {
+        assert_eq!(connect(cluster.address(id)).call(&[b"SET", &value[..1], value]).ok(), Some(ok()));
+    }
+    cluster.kill_all();
+    cluster.start_all().expect("they start again");
+    cluster.wait_leaders(PATIENCE).expect("all groups are led");
+    for value in values {
+        let read = connect(cluster.address(1)).call(&[b"GET", &value[..1]]).ok();
+        assert!(read == Some(Value::Bulk(value)), "a value is lost");
+    }
+}
+
+#[test]
 fn who_sends_a_long_pipeline_before_it_reads_is_answered() {
     let cluster = cluster(1, 1);
     let (key, value) = ([b'k'; 400], [b'v'; 100]);

@@ -37,7 +37,7 @@ impl<D: Disk> Log<D> {
     /// index.
     ///
     /// # Panics
-    /// If the entries would skip an index, overlap compacted entries, or not fit a segment.
+    /// If the entries would skip an index, or overlap compacted entries.
     pub fn entries_space(
         &mut self,
         group: GroupId,
@@ -95,7 +95,12 @@ impl<D: Disk> Log<D> {
             return;
         }
         self.open_batch(body.len());
+        let bytes_max = self.batch_bytes_max();
         let builder = self.building.as_mut().expect("open_batch made it");
+        assert!(
+            builder.fits(body.len(), bytes_max),
+            "each checkpoint repeats a snapshot, so it fits a segment"
+        );
         let log = self.groups.get_or_new(group);
         let header = RecordHeader {
             group: u64::from(group.0),

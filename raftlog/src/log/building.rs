@@ -40,11 +40,8 @@ impl<D: Disk> Log<D> {
             let size_hint = self.size_hints[usize::from(begun_idle)];
             let mut builder = BatchBuilder::new(self.next_seq, size_hint, &mut self.pool);
             builder.begun_idle = begun_idle;
-            assert!(
-                builder.fits(body_bytes, bytes_max),
-                "a record of {body_bytes} bytes does not fit a segment of {} bytes",
-                self.options.segment_bytes
-            );
+            // A record that exceeds a segment gets a file of its own size, since a leader may have larger segments.
+            let bytes_max = if builder.fits(body_bytes, bytes_max) { bytes_max } else { usize::MAX };
             self.next_seq = BatchSeq(self.next_seq.0 + 1);
             self.repeat_hard_states(&mut builder);
             let has_room = builder.fits(body_bytes, bytes_max);
@@ -55,7 +52,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The largest batch: a segment without its header.
+    /// The largest batch of several records: a segment without its header.
     pub(super) fn batch_bytes_max(&self) -> usize {
         usize::try_from(self.options.segment_bytes).expect("checked by Options") - BLOCK
     }

@@ -4,7 +4,7 @@ use raft::{EntryId, Index, Term};
 use runtime::{Buffer, Disk, File};
 use testkit::disk::{Fault, block_on};
 
-use super::harness::{Life, any_options, check, open};
+use super::harness::{GROUPS, Life, SEGMENT_BYTES, any_options, check, open};
 
 /// A life of some turns, ended by a crash with writes in flight.
 pub(super) fn live(mut life: Life, rng: &mut fastrand::Rng) -> Life {
@@ -37,6 +37,34 @@ fn acknowledged_batches_survive_crashes_and_dropped_ones_stay_dropped() {
             life.disk.crash(rng.u64(..));
             life = life.reopen(seed * 100 + round);
         }
+    }
+}
+
+/// A leader with larger segments sends such entries.
+#[test]
+fn entries_that_exceed_a_segment_survive_crashes_and_their_files_go() {
+    let segment_bytes = usize::try_from(SEGMENT_BYTES).expect("it is small");
+    for seed in 0..testkit::needs::size(12, 90) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut life = Life::with(raftlog::Options { cap_bytes: 400 * SEGMENT_BYTES, ..any_options(seed) });
+        for round in 0..4 {
+            for _ in 0..3 {
+                life.append_next(rng.u32(..GROUPS), 1, rng.usize(segment_bytes - 5000..5 * segment_bytes));
+            }
+            life = live(life, &mut rng);
+            life.disk.crash(rng.u64(..));
+            life = life.reopen(seed * 100 + round);
+        }
+        life.append_next(0, 1, 40 * segment_bytes);
+        life.quiesce();
+        assert!(life.log.stats().file_bytes > 40 * SEGMENT_BYTES);
+        for _ in 0..40 {
+            life.append_next(0, 1, 6000);
+            life.compact_all();
+            life.quiesce();
+        }
+        let stats = life.log.stats();
+        assert!(stats.file_bytes < 40 * SEGMENT_BYTES, "seed {seed}: {stats:?}");
     }
 }
 

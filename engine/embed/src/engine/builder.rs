@@ -246,8 +246,9 @@ impl Builder {
         self
     }
 
-    /// The size of one log segment file: a multiple of 4096, from 32 KiB to 1 GiB. A command fits into one. Default 64 MiB; the
-    /// first files of a new log are smaller.
+    /// The size of one log segment file: a multiple of 4096, from 32 KiB to 1 GiB. Default 64 MiB; the first files of a new log
+    /// are smaller. Choose one that holds your longest command: the shard's log waits while it makes a file for a longer one, and
+    /// counts that file as one segment in [`Builder::log_bytes_max`].
     #[must_use]
     pub fn segment_bytes(mut self, bytes: u64) -> Builder {
         self.config.segment_bytes = bytes;

@@ -22,8 +22,11 @@ use crate::shard::settings::{ShardSettings, SharedDataDir};
 use crate::shard::store::ServingLimits;
 use crate::tls::Tls;
 
-/// The default size of a log's files. A node with little memory flushes so often that half of it is ample.
+/// The default size of a log's files.
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// That of a node with little memory, which flushes often: the whole MiB that hold the longest entry.
+const LEAN_SEGMENT_BYTES: u64 =
+    (raft::COMMAND_BYTES_MAX as u64 + SEGMENT_SLACK_BYTES).next_multiple_of(1 << 20);
 /// The part of a segment that its longest entry leaves for headers.
 const SEGMENT_SLACK_BYTES: u64 = 16 << 10;
 const LITTLE_MEMORY_BYTES: u64 = 512 << 20;
@@ -245,7 +248,7 @@ impl Config {
     /// The size of the log's files.
     pub(crate) fn segment_bytes(&self) -> u64 {
         if self.segment_bytes == SEGMENT_BYTES && self.budget(1).memory_bytes <= LITTLE_MEMORY_BYTES {
-            SEGMENT_BYTES / 2
+            LEAN_SEGMENT_BYTES
         } else {
             self.segment_bytes
         }

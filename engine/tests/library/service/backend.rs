@@ -55,6 +55,23 @@ fn three() -> LocalCluster {
 }
 
 #[test]
+fn a_command_may_exceed_the_segments_of_some_nodes() {
+    let sizes = std::cell::RefCell::new([1 << 20, 8 << 20, 1 << 20].into_iter());
+    let settings =
+        |node: ringraft::Builder| node.deadline(PATIENCE).segment_bytes(sizes.borrow_mut().next().unwrap());
+    let (mut cluster, value) = (LocalCluster::new(3, settings, Map::machine).unwrap(), vec![7; 3 << 20]);
+    for leader in [1, 2] {
+        let map = make_leader(cluster.node(leader)).map().unwrap();
+        map.put(leader.to_string(), &*value).wait().unwrap();
+    }
+    (1..=3).for_each(|node| cluster.stop(node).unwrap());
+    [1, 3].into_iter().for_each(|node| _ = cluster.restart(node, Map::machine).unwrap());
+    for key in ["1", "2"] {
+        assert!(cluster.node(3).map().unwrap().get(key).wait().unwrap().as_ref() == Some(&value));
+    }
+}
+
+#[test]
 fn a_database_becomes_the_first_node_of_a_cluster() {
     let (dir, [one, two]) = (tempfile::tempdir().unwrap(), addresses());
     let open = || Database::open(dir.path().join("node-1"));

@@ -153,7 +153,9 @@ impl<F: runtime::File> Segments<F> {
     /// The size of the file to make now. Only a full disk gets one that is not whole, and only a batch that waits may take all
     /// free space.
     pub(super) fn next_file_size(&self) -> FileSize {
-        let (whole_bytes, small_bytes) = (self.new_bytes, small_bytes(self.new_bytes));
+        let unmet = self.waiting_bytes.filter(|bytes| self.ready.iter().all(|slot| slot.file_bytes < *bytes));
+        let (whole_bytes, small_bytes) =
+            (self.new_bytes.max(unmet.unwrap_or(0)), small_bytes(self.new_bytes));
         if !self.is_disk_low() {
             let left_bytes = if self.waiting_bytes.is_some() { 0 } else { working_room_bytes(whole_bytes) };
             return FileSize {

@@ -44,7 +44,7 @@ pub struct Options {
     pub redirect: Redirect,
     /// Whether the nodes serve their HTTP pages.
     pub pages: bool,
-    /// Whether the log has segments of 8 MiB, unless `args` name a size. That limits the size of a command, and saves the seconds
+    /// Whether the log has segments of 8 MiB, unless `args` name a size. That saves the seconds
     /// in which a start fills its segments with zeros. It is the default of the tests' short forms.
     pub has_small_segments: bool,
     /// More arguments for every node's `serve`.

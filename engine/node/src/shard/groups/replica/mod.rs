@@ -561,8 +561,7 @@ impl Replica {
     }
 }
 
-/// The most that goes into one record of the log, unless a single entry is larger. A record must fit into a
-/// segment.
+/// The most that goes into one record of the log, unless a single entry is larger.
 fn record_bytes_max<D: Disk>(log: &Log<D>) -> usize {
     usize::try_from((log.options().segment_bytes / 2).min(256 << 10)).expect("at most 256 KiB")
 }
