@@ -75,3 +75,9 @@ fn every_mark_and_every_mutant_stands_in_its_table() {
 fn a_transaction_that_exceeds_a_segment_travels_in_pieces() {
     run::seed(3_411_100_005, &Trace::silent()).unwrap();
 }
+
+/// The nodes of this life have a slow disk and no block cache, and the last reads go through each of the seven.
+#[test]
+fn the_last_reads_have_the_time_that_their_disk_needs() {
+    run::seed(4_412_200_023, &Trace::silent()).unwrap();
+}

@@ -13,8 +13,10 @@ use crate::core_sim::violation::require;
 const CALM_US: u64 = 60_000_000;
 /// One piece of a staged request commits within this, on the slowest links.
 const PIECE_US: u64 = 100_000;
-/// Without a block cache an entry's blocks evict each other. It then takes all of its 16 attempts, each of about four reads in a row.
-const UNCACHED_ENTRY_READS: u64 = 16 * 4;
+/// Without a block cache a key takes about this many reads of the disk in a row, and keys take turns.
+const UNCACHED_KEY_READS: u64 = 4;
+/// The blocks of an entry then evict each other, so it takes all of its 16 attempts.
+const UNCACHED_ENTRY_READS: u64 = 16 * UNCACHED_KEY_READS;
 /// A life beyond the fault atlas goes on for so long without faults.
 const BEYOND_US: u64 = 10_000_000;
 /// All states are saved within this.
@@ -105,8 +107,8 @@ impl World {
         all
     }
 
-    /// The time that nodes without a block cache need for the entries that they have not applied yet.
-    fn uncached_replay_us(&mut self) -> u64 {
+    /// The time that nodes without a block cache need for the entries that they have not applied yet, and for the last reads.
+    fn uncached_us(&mut self) -> u64 {
         if self.profile.mapped_bytes_max > 0 {
             return 0;
         }
@@ -117,14 +119,15 @@ impl World {
             rafts.map(|raft| raft.last().0.saturating_sub(raft.applied_index().0)).sum()
         };
         let entries = self.machines.iter_mut().filter_map(|machine| machine.running()).map(unapplied).max();
-        entries.unwrap_or(0) * UNCACHED_ENTRY_READS * self.profile.timing.read_us
+        let reads =
+            entries.unwrap_or(0) * UNCACHED_ENTRY_READS + self.clients.keys_to_read() * UNCACHED_KEY_READS;
+        reads * self.profile.timing.read_us
     }
 
     fn wait_for_rest(&mut self, after: &str) {
         // A request in thousands of tiny pieces can be on its way long after its client has given up.
         let pieces = self.typed.longest_bytes / self.profile.entry_bytes_max;
-        let (began_us, calm_us) =
-            (self.now_us, CALM_US + pieces as u64 * PIECE_US + self.uncached_replay_us());
+        let (began_us, calm_us) = (self.now_us, CALM_US + pieces as u64 * PIECE_US + self.uncached_us());
         let until_us = began_us + calm_us;
         while let Some(why) = self.unrest() {
             let left = if self.now_us < until_us { Vec::new() } else { self.leftovers() };

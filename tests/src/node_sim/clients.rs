@@ -160,6 +160,11 @@ impl Clients {
         self.list.iter_mut().for_each(|client| client.todo.sort());
     }
 
+    /// The number of the last reads that are still to be sent.
+    pub fn keys_to_read(&self) -> u64 {
+        self.list.iter().map(|client| client.todo.len() as u64).sum()
+    }
+
     /// Nothing new is asked from now on.
     pub fn rest(&mut self) {
         self.resting = true;
