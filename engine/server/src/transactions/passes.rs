@@ -25,6 +25,8 @@ const SHARED_BYTES_MAX: usize = 16 << 20;
 /// So the time of a request stays linear in its keys.
 const GUESSING_TIME: Duration = Duration::from_millis(10);
 const FETCH_TIME: Duration = Duration::from_micros(100);
+/// At most this many passes guess, since a script may name other keys in each of them.
+const GUESSING_PASSES_MAX: u32 = 128;
 
 /// The attempts of a transaction may wait for their keys for this many times the time of a script, and always for this long.
 const SCRIPT_TIMES: u32 = 6;
@@ -200,7 +202,8 @@ impl<'l> Run<'l> {
             let start_of = |at: usize| (0..=places[at]).rfind(|place| !is_joined(*place)).unwrap_or(0);
             let requests = places.iter().map(|place| (&items[*place].bytes[..], is_joined(*place)));
             let has_room = Rc::strong_count(&self.link.shard.waiting_passes) <= WAITING_PASSES_MAX;
-            let waits = fetcher.is_alone && spent > saved && has_room || !self.link.shard.fetches_ahead;
+            let pays_to_guess = spent <= saved && borrowed.passes() < GUESSING_PASSES_MAX;
+            let waits = fetcher.is_alone && !pays_to_guess && has_room || !self.link.shard.fetches_ahead;
             let before = pulse::counted_by_task();
             let pass = self.pass(borrowed, if waits { AtMiss::Waits } else { AtMiss::Guesses }, requests)?;
             spent += pulse::duration_of(pulse::counted_by_task().wrapping_sub(before), pulse::UNIT);

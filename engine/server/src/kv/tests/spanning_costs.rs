@@ -59,6 +59,16 @@ fn a_script_on_a_wrong_guess_ends() {
 }
 
 #[test]
+fn a_script_whose_keys_differ_in_each_pass_ends() {
+    let mut cluster = groups(2);
+    let script = "redis.call('mget', 'a', 'b') \
+        for n = 1, 3 do redis.call('incr', n .. os.clock() .. tostring({})) end return 5";
+    cluster.round_trip = Duration::from_millis(20);
+    assert_eq!(cluster.eval(script), ":5\r\n");
+    assert_eq!(cluster.line("DBSIZE"), ":3\r\n");
+}
+
+#[test]
 fn independent_keys_take_few_fetches_even_if_the_script_fails_at_nil() {
     let [few, many] = [2000, 20_000].map(|jobs| {
         let mut cluster = groups(2);
