@@ -149,7 +149,6 @@ fn split_at_slot(
     let at = first_new_slot(find(layout, group)?, at.map(slot).transpose()?)?;
     command(targets, &[b"RINGRAFT", b"GROUP", b"SPLIT", at.to_string().as_bytes()])?;
     // The slots of a map's ranges can be given out anew.
-    let owners = |layout: &Layout| layout.groups.iter().filter(|own| !own.slots.is_empty()).count();
     follow(targets, waiting.wait, (group, layout.table.version), |now| match layout.table.last_range {
         Some(_) => owners(now) > owners(layout),
         None => now.has_boundary(at),
@@ -244,16 +243,19 @@ fn under_way(targets: &[SocketAddr], group: u32) -> Result<Vec<(&'static str, u3
 
 fn cancel(group: u32, waiting: &Waiting) -> Result<(), Failure> {
     let (targets, began) = (waiting.target.resolve()?, Instant::now());
-    let moves = under_way(&targets, group)?;
+    let (before, moves) = (repeated(|| status::layout(&targets))?, under_way(&targets, group)?);
     if moves.is_empty() {
         return Err(Failure::failed(format!("group {group} has no split, merge or move under way")));
     }
     for (name, group) in moves {
         command(&targets, &[b"RINGRAFT", name.as_bytes(), b"CANCEL", group.to_string().as_bytes()])?;
     }
-    while let Some(wait) = waiting.wait
-        && !under_way(&targets, group)?.is_empty()
-    {
+    let Some(wait) = waiting.wait else {
+        return output::print(format!(
+            "group {group}: cancelled; `ringraft group ls` shows what has moved until then"
+        ));
+    };
+    while !under_way(&targets, group)?.is_empty() {
         if began.elapsed() >= wait {
             return Err(Failure::timeout(format!(
                 "the move is cancelled, and has not ended yet{}",
@@ -262,7 +264,39 @@ fn cancel(group: u32, waiting: &Waiting) -> Result<(), Failure> {
         }
         std::thread::sleep(ASK_INTERVAL);
     }
-    output::print(format!("group {group}: cancelled"))
+    let after = repeated(|| status::layout(&targets))?;
+    if has_completed(group, &before, &after) {
+        output::print(listed(&after))?;
+        return Err(Failure::failed("the cancellation has come too late: the move has been completed"));
+    }
+    output::print(format!("group {group}: cancelled\n{}", listed(&after)))
+}
+
+/// Whether the split, merge or move of a replica that a group had under way `before` has had its whole effect.
+fn has_completed(group: u32, before: &Layout, after: &Layout) -> bool {
+    let slots = |layout, id| {
+        find(layout, id)
+            .into_iter()
+            .flat_map(|own| &own.slots)
+            .map(|(first, last)| last - first + 1)
+            .sum::<u16>()
+    };
+    let voters = |layout| find(layout, group).ok().map(|own| &own.config.voters);
+    match before.table.slot_move.filter(|order| [order.from, order.to].contains(&group)) {
+        // A range of a map moves in one step.
+        Some(order) if before.table.last_range.is_some() => {
+            order.slots_left == 0 || owners(before) != owners(after)
+        }
+        Some(order) => slots(after, order.from) + order.slots_left <= slots(before, order.from),
+        None => voters(before)
+            .zip(voters(after))
+            .is_some_and(|(old, new)| new.iter().any(|node| !old.contains(node))),
+    }
+}
+
+/// The number of the groups that own keys.
+fn owners(layout: &Layout) -> usize {
+    layout.groups.iter().filter(|own| !own.slots.is_empty()).count()
 }
 
 /// The nodes to ask, and their groups.
@@ -386,6 +420,28 @@ fn listed(layout: &Layout) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cancellation_is_too_late_only_if_all_has_moved() {
+        let example = status::example(&[None]).groups.remove(0);
+        let layout = |first_of_2: u16| {
+            let group = |id, slots| GroupStatus { id, slots: vec![slots], ..example.clone() };
+            let mut groups = vec![group(1, (0, first_of_2 - 1)), group(2, (first_of_2, 99))];
+            groups.truncate(if first_of_2 < 100 { 2 } else { 1 });
+            Layout { table: Default::default(), first_keys: Default::default(), groups }
+        };
+        let is_late = |[from, to, left]: [u16; 3], first_of_2| {
+            let (mut before, order) =
+                (layout(50), serde_json::json!({"from": from, "to": to, "slots": 50, "slots_left": left}));
+            before.table.slot_move = serde_json::from_value(order).unwrap();
+            has_completed(1, &before, &layout(first_of_2))
+        };
+        assert_eq!([50, 99, 100].map(|first| is_late([2, 1, 50], first)), [false, false, true]);
+        assert_eq!([50, 31, 30].map(|first| is_late([1, 2, 20], first)), [false, false, true]);
+        let mut moved = layout(50);
+        moved.groups[0].config.voters[0] = 4;
+        assert_eq!([1, 2].map(|group| has_completed(group, &layout(50), &moved)), [true, false]);
+    }
 
     #[test]
     fn a_split_leaves_slots_on_both_sides() {

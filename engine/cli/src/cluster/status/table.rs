@@ -43,7 +43,7 @@ pub(crate) struct SlotMove {
     pub(crate) from: u32,
     pub(crate) to: u32,
     slots: u16,
-    slots_left: u16,
+    pub(crate) slots_left: u16,
 }
 
 impl fmt::Display for SlotMove {
