@@ -186,8 +186,8 @@ pub enum Lost {
     /// A send took longer than [`Settings::send_time_max`].
     #[error("the peer does not read")]
     Stuck,
-    /// The members changed, and the peer is none, or another disk is.
-    #[error("the peer is no member any more")]
+    /// The peer is no member, another disk is, or the two shards have no group in common.
+    #[error("the link is not needed any more")]
     NoMember,
     /// [`Output::Dial`] could not be carried out.
     #[error("it has no known address")]

@@ -128,6 +128,6 @@ fn a_connection_to_another_disk_is_closed_when_the_members_change() {
     world.ends[0].local.directory.nodes[1].incarnation = 7;
     world.ends[0].link.keep_only(now, 7);
     world.settle();
-    assert_eq!(world.ends[0].seen[..2], ["established", "lost: the peer is no member any more"]);
+    assert_eq!(world.ends[0].seen[..2], ["established", "lost: the link is not needed any more"]);
     assert!(!world.ends[0].link.is_up(), "the peer's next call is refused");
 }
