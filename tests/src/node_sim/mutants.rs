@@ -303,6 +303,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("growing.counts_not_summed", "a scan over ranges may lose keys before its transaction commits"),
     ("growing.cut_not_checked", "a transaction reads a further range, though its earlier reads are outdated"),
     ("growing.extract_unties_leases", "the leased keys in an extract outlive their leases"),
+    ("growing.failed_share_holds", "the commands of a shared transaction that has failed count as applied"),
     (
         "growing.follower_at_any_revision",
         "a snapshot of several ranges reads a follower at another revision than its leader's",
@@ -607,6 +608,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("growing.counts_not_summed", growing::transactions_span_ranges),
     ("growing.cut_not_checked", growing::transactions_span_ranges),
     ("growing.extract_unties_leases", growing::watches_ids_and_leases_follow_their_keys),
+    ("growing.failed_share_holds", growing::transactions_span_ranges),
     ("growing.follower_at_any_revision", growing::writes_keep_their_order),
     ("growing.history_stays", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.id_not_recalled", growing::watches_ids_and_leases_follow_their_keys),

@@ -9,7 +9,7 @@ use machine::call::token_floor;
 use machine::run::Effect;
 use machine::run::departure::{Departure, Item, SLICE_BYTES};
 use machine::run::growing::reply_keys;
-use machine::{Machine, NotYet, Span};
+use machine::{Machine, NotYet, Span, Writes};
 use net::steps::TransactionId;
 use net::steps::answers::{NEVER, YES};
 
@@ -65,8 +65,12 @@ impl Export {
         if self.round == 0 || runtime::mutant!("growing.change_not_sent_again") {
             return;
         }
+        self.note_writes(&effect.writes, effect.dated().map(|(key, _)| key));
+    }
+
+    fn note_writes<'k>(&mut self, writes: &'k Writes, dated: impl Iterator<Item = &'k [u8]>) {
         let (replies, mut noted_bytes) = (reply_keys(), 0);
-        for (start, end) in &effect.writes.cleared {
+        for (start, end) in &writes.cleared {
             let cleared = Span { start: start.clone(), end: end.clone() };
             let own = self.spans.iter().filter(|span| **span != replies).map(|span| span.and(&cleared));
             for span in own.filter(|span| !span.is_empty()) {
@@ -74,7 +78,7 @@ impl Export {
                 self.cleared.push(span);
             }
         }
-        for key in effect.writes.keys.keys().map(Vec::as_slice).chain(effect.dated().map(|(key, _)| key)) {
+        for key in writes.keys.keys().map(Vec::as_slice).chain(dated) {
             let is_in = |spans: &[Span]| spans.iter().any(|span| span.contains(key));
             if is_in(&self.spans) && !is_in(&self.unsent) && self.changed.insert(key.to_vec()) {
                 noted_bytes += NOTE_BYTES + key.len();
@@ -195,5 +199,31 @@ impl<M: Machine> Ordered<M> {
                 self.runner.depart(&self.store, (export.id.nonce, &export.watched), &mut export.history)?;
             export.items.extend(items.into_iter().filter(|_| !runtime::mutant!("growing.history_stays")));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether an export answers its second round after writes of some different keys, each of them twice.
+    fn goes_on(is_surveyed: bool, count: usize) -> bool {
+        let surveyed_bytes = is_surveyed.then_some(0);
+        let mut export = Export { spans: vec![Span::ALL], round: 1, surveyed_bytes, ..Export::default() };
+        for number in (0..count).chain(0..count) {
+            let mut key = number.to_le_bytes().to_vec();
+            key.resize(SURVEYED_BYTES_MAX / 1024 - NOTE_BYTES, 0);
+            export.note_writes(&Writes::default(), [&key[..]].into_iter());
+        }
+        let is_due = export.is_due(export.id, 2);
+        assert_eq!(export.changed.len(), if is_due { count } else { 0 });
+        is_due
+    }
+
+    #[test]
+    fn too_many_notes_end_an_export_only_beside_an_extract() {
+        assert!(goes_on(true, 1024));
+        assert!(!goes_on(true, 1025));
+        assert!(goes_on(false, 1025));
     }
 }

@@ -45,7 +45,7 @@ enum Ending {
 }
 
 impl Attempts {
-    /// Answers each call as one range would. After a failure each goes into `retries` alone, so that none is held up by the keys of another.
+    /// Answers each call as one range would. After a failed step each goes into `retries` alone, since the failure may be that of one.
     pub(super) async fn commit(self, Batch { calls, turn }: Batch, retries: &RefCell<Vec<Batch>>) {
         let turn = RefCell::new(Some(turn));
         let attempt = async |routes: &Routes| {
@@ -57,6 +57,8 @@ impl Attempts {
             self.repeat(attempt).await
         } else if let Ok(ending) = self.persist(attempt).await {
             Ok(ending)
+        } else if machine::mutant!("growing.failed_share_holds") {
+            Ok(Ending::Released(vec![encoded(0, &true); calls.len()]))
         } else {
             return retries.borrow_mut().extend(calls.into_iter().map(|call| vec![call].into()));
         };
