@@ -87,7 +87,7 @@ impl Mover<'_> {
             return Err(Trouble::Lost);
         }
         runtime::mark!("extract.catches_up");
-        self.hand_over(cargo, slots.clone(), Copying::All).await
+        self.hand_over(cargo, slots.clone(), Copying::Changes).await
     }
 
     /// Has an empty group take the place of the target group.

@@ -85,8 +85,10 @@ pub(super) struct Shared {
 pub(super) enum Copying {
     /// Before the lock: all keys of a step, and then [`CATCHING_ROUNDS`] at most.
     Step,
-    /// Before the lock: all, until a round leaves nothing. After an extract the source group may give up if the changes are too many.
+    /// Before the lock: all, until a round leaves nothing.
     All,
+    /// The same for the changes since an extract. The source group may give up if they are too many.
+    Changes,
     /// All that is left.
     Locked,
 }
@@ -95,6 +97,12 @@ pub(super) enum Copying {
 fn round_bytes_after(elapsed: Duration) -> usize {
     let count = u8::try_from(elapsed.as_millis() / ROUND_TIME.as_millis()).unwrap_or(u8::MAX);
     ROUND_BYTES * usize::from(count.clamp(1, ROUND_TIMES_MAX))
+}
+
+/// Whether a round that has left nothing is followed by another before the lock. What has changed during it would be copied under the lock,
+/// so long rounds go on while they get shorter.
+fn shortens_lock(bytes: usize, bytes_before: usize, bytes_max: usize) -> bool {
+    bytes > ROUND_BYTES.min(bytes_max) / 8 && bytes < bytes_before / 4 * 3
 }
 
 /// Takes the next step of the table's order.
@@ -308,12 +316,14 @@ impl Mover<'_> {
         let (bytes_max, is_locked) =
             (cargo.round_bytes_max(self.link.coordinator.piece_bytes), copying == Copying::Locked);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
+        let mut last_bytes = usize::MAX;
         while copying != Copying::Step || catching < CATCHING_ROUNDS {
             self.rounds[0] += 1;
             let began = self.link.now();
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
             let (left, records) = Left::split(&answer).ok_or(MALFORMED)?;
+            let exported = self.link.now().saturating_sub(began);
             if self.shift_ms.unsigned_abs() > SAME_TIME_MS && !cargo.can_shift(records) {
                 return Ok(false);
             }
@@ -328,11 +338,16 @@ impl Mover<'_> {
             let elapsed = self.link.now().saturating_sub(began);
             tracing::debug!(bytes = records.len(), ?left, ?elapsed, "a round of a move");
             match left {
-                Left::Nothing => break,
+                Left::Nothing if is_locked || !shortens_lock(records.len(), last_bytes, bytes_max) => break,
+                Left::Nothing => last_bytes = records.len(),
                 Left::Unsent if catching == 0 && !is_locked => {
-                    bytes = round_bytes_after(elapsed).min(bytes_max);
+                    // A group on an extract has no queue. Its time goes into cold keys, and so grows with the round.
+                    let queued = if copying == Copying::Changes { exported } else { elapsed };
+                    bytes = round_bytes_after(queued).min(bytes_max);
                     self.keep_pace(records.len()).await
                 }
+                // Rounds of this size gain on the writers.
+                Left::Unsent if copying == Copying::Changes => {}
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
             }
         }
