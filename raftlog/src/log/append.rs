@@ -34,7 +34,7 @@ impl<D: Disk> Log<D> {
     /// [`raft::encode_unsummed`] get their checksums when the batch is written.
     ///
     /// If the group's log already reaches `first`, that suffix is dropped. Otherwise `first` must be the next
-    /// index.
+    /// index. Several entries must fit a segment together.
     ///
     /// # Panics
     /// If the entries would skip an index, or overlap compacted entries.
@@ -47,6 +47,10 @@ impl<D: Disk> Log<D> {
         bytes: usize,
     ) -> &mut [u8] {
         assert!(count > 0 && bytes.is_multiple_of(raft::ENTRY_ALIGN), "{count} entries of {bytes} bytes");
+        runtime::assert_in_tests!(
+            count == 1 || bytes < self.batch_bytes_max(),
+            "only one entry may exceed a segment"
+        );
         self.entries_bytes += bytes as u64;
         self.open_batch(bytes);
         let builder = self.building.as_mut().expect("open_batch made it");
