@@ -10,7 +10,7 @@ use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::fuse_disk::{Disk, available};
 use ringraft_tests::node_sim::{full_disks, run, script::Script};
 use testkit::client::{Client, Value};
-use testkit::needs::is_long;
+use testkit::needs::{script_seeds, size};
 use testkit::poll;
 use testkit::process::{Cluster, Options, TempDir, data_dir};
 
@@ -232,10 +232,8 @@ fn the_files_shrink_by_themselves_when_keys_are_deleted_or_expire() {
     shrinks_to(cluster, 3, "FLUSHALL");
 }
 
-/// Plays a script on several seeds. `RINGRAFT_SCRIPT_SEEDS` gives the number of seeds.
+/// Plays a script on several seeds.
 fn play(script: fn(fastrand::Rng, Trace)) {
-    let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS")
-        .map_or(if is_long() { 40 } else { 4 }, |text| text.parse().unwrap());
     let has_failed = |seed: &u64| {
         let trace = Trace::aloud(100_000);
         let Err(failure) = run::script(*seed, &trace, script) else { return false };
@@ -243,7 +241,7 @@ fn play(script: fn(fastrand::Rng, Trace)) {
         println!("{}\n{failure:?}", Vec::from_iter(trace.text().lines().filter(is_of_disks)).join("\n"));
         true
     };
-    let failed = Vec::from_iter((0..seeds).filter(has_failed));
+    let failed = Vec::from_iter(script_seeds(size(4, 40)).filter(has_failed));
     assert!(failed.is_empty(), "the seeds {failed:?} have failed");
 }
 

@@ -14,15 +14,14 @@ use ringraft_tests::node_sim::{
     moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts,
     stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
-use testkit::needs::size;
+use testkit::needs::{script_seeds, size};
 
 /// The last lines of its trace that a failed script shows.
 const TRACED_LINES: usize = 300;
 
-/// Plays a script on some seeds; `RINGRAFT_SCRIPT_SEEDS` sets their number.
+/// Plays a script on some seeds.
 fn on_many_seeds(play: impl Fn(Rng, Trace)) {
-    let seeds = std::env::var("RINGRAFT_SCRIPT_SEEDS").map_or(size(3, 15), |text| text.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in script_seeds(size(3, 15)) {
         if let Err(failure) = run::script(seed, &Trace::silent(), &play) {
             let trace = Trace::aloud(TRACED_LINES);
             let again = run::script(seed, &trace, &play);

@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 use std::io::Write;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::process::find_program;
@@ -27,6 +28,16 @@ pub fn is_left_to_long_run() -> bool {
 /// `short`, or `long` in the large form.
 pub fn size<T>(short: T, long: T) -> T {
     if is_long() { long } else { short }
+}
+
+/// The seeds on which a simulator's script is played: the first `count`, or those of `RINGRAFT_SCRIPT_SEEDS`, which is `N` or `FROM..TO`.
+pub fn script_seeds(count: u64) -> Range<u64> {
+    let Ok(text) = std::env::var("RINGRAFT_SCRIPT_SEEDS") else { return 0..count };
+    let (from, to) = text.split_once("..").unwrap_or(("0", &text));
+    match (from.parse(), to.parse()) {
+        (Ok(from), Ok(to)) if from < to => from..to,
+        _ => panic!("RINGRAFT_SCRIPT_SEEDS is '{text}', which names no seeds; expected N or FROM..TO"),
+    }
 }
 
 /// Prints that the running test skips for lack of `need`: a program's name, `python-packages`, `node-packages`, `released`,
