@@ -15,7 +15,7 @@ use crate::transactions::{MALFORMED, Trouble};
 /// The first byte of the changes of a cutover. Those of any other transaction begin with another.
 pub(crate) const CUTOVER: u8 = 0;
 
-/// The most records of a round. It must hold all that a saturated shard changes meanwhile, once as keys and once as their history.
+/// The most records of a round. It holds all that a saturated shard usually changes meanwhile, once as keys and once as their history.
 const ROUND_BYTES_MAX: usize = 8 << 20;
 
 /// The keys of a map, as cargo. Its groups keep no time of their own, so nothing shifts.

@@ -30,6 +30,11 @@ const ROUND_TIME: Duration = Duration::from_millis(8);
 /// The rounds that send again what has changed, before the groups are locked for the rest. Each is twice as large, up to
 /// [a bound](Cargo::round_bytes_max).
 const CATCHING_ROUNDS: u32 = 24;
+/// The writers have outrun a move once this many rounds of the largest size have not gained on them.
+const LOST_ROUNDS_MAX: u32 = 24;
+/// Such writers wait for at least this time and this many rounds at once.
+const BRAKING_TIME: Duration = Duration::from_millis(500);
+const BRAKING_ROUNDS: u64 = 8;
 /// How often the step asks for its locks.
 const LOCK_ATTEMPTS: u32 = 16;
 /// How often a step looks whether hidden keys are freed, and the time between two looks.
@@ -85,12 +90,25 @@ pub(super) struct Shared {
 pub(super) enum Copying {
     /// Before the lock: all keys of a step, and then [`CATCHING_ROUNDS`] at most.
     Step,
-    /// Before the lock: all, until a round leaves nothing.
+    /// Before the lock: all, until a round leaves nothing or the writers have outrun the rounds.
     All,
-    /// The same for the changes since an extract. The source group may give up if they are too many.
+    /// The same for the changes since an extract. A group of hash slots gives up if they are too many.
     Changes,
-    /// All that is left.
+    /// Under a lock that holds such writers back: as many as fit [`BRAKING_TIME`].
+    Braking,
+    /// Under the lock: all that is left.
     Locked,
+}
+
+/// How some rounds have ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Copied {
+    /// They have copied what they were to.
+    Enough,
+    /// More is left than one lock should wait for.
+    Outrun,
+    /// Some keys cannot move.
+    Unshiftable,
 }
 
 /// The size of the next round, if the last one has taken `elapsed`. Small rounds would never end a move behind the queue of a busy shard.
@@ -248,9 +266,23 @@ impl Mover<'_> {
         ahead: Copying,
     ) -> Result<(), Trouble> {
         let &MoveOrder { from, to, .. } = self.order;
-        let can_move = self.copy(cargo, ahead).await?;
-        self.lock().await?;
-        if can_move && self.copy(cargo, Copying::Locked).await? {
+        let mut copied = self.copy(cargo, ahead).await?;
+        if copied == Copied::Outrun {
+            tracing::info!(%from, %to, "holds the writers back, since they change keys faster than those move");
+        }
+        // The commands that have waited for one lock run before the next.
+        loop {
+            self.lock().await?;
+            copied = match copied {
+                Copied::Enough => self.copy(cargo, Copying::Locked).await?,
+                Copied::Outrun => self.copy(cargo, Copying::Braking).await?,
+                Copied::Unshiftable => Copied::Unshiftable,
+            };
+            if copied != Copied::Outrun {
+                break;
+            }
+        }
+        if copied == Copied::Enough {
             return self.cut_over(cargo, slots).await;
         }
         runtime::mark!("moving.given_up");
@@ -311,21 +343,31 @@ impl Mover<'_> {
         Ok([Holdings::decode(&source).ok_or(MALFORMED)?, Holdings::decode(&target).ok_or(MALFORMED)?])
     }
 
-    /// Copies rounds of records. False: some keys cannot move.
-    async fn copy(&mut self, cargo: &impl Cargo, copying: Copying) -> Result<bool, Trouble> {
-        let (bytes_max, is_locked) =
-            (cargo.round_bytes_max(self.link.coordinator.piece_bytes), copying == Copying::Locked);
+    /// Copies rounds of records.
+    async fn copy(&mut self, cargo: &impl Cargo, copying: Copying) -> Result<Copied, Trouble> {
+        let bytes_max = cargo.round_bytes_max(self.link.coordinator.piece_bytes);
+        let is_locked = matches!(copying, Copying::Locked | Copying::Braking);
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
-        let mut last_bytes = usize::MAX;
-        while copying != Copying::Step || catching < CATCHING_ROUNDS {
-            self.rounds[0] += 1;
+        let (mut last_bytes, mut lost_rounds) = (usize::MAX, 0);
+        let (last_round, until) = (self.rounds[0] + BRAKING_ROUNDS, self.link.now() + BRAKING_TIME);
+        loop {
             let began = self.link.now();
+            match copying {
+                Copying::Step if catching == CATCHING_ROUNDS => return Ok(Copied::Enough),
+                Copying::All | Copying::Changes if lost_rounds == LOST_ROUNDS_MAX => {
+                    return Ok(Copied::Outrun);
+                }
+                Copying::Braking if self.rounds[0] >= last_round && began >= until => {
+                    return Ok(Copied::Outrun);
+                }
+                _ => self.rounds[0] += 1,
+            }
             let [answer] =
                 self.ask([(self.order.from, Move::Export { round: self.rounds[0], bytes })]).await?;
             let (left, records) = Left::split(&answer).ok_or(MALFORMED)?;
             let exported = self.link.now().saturating_sub(began);
             if self.shift_ms.unsigned_abs() > SAME_TIME_MS && !cargo.can_shift(records) {
-                return Ok(false);
+                return Ok(Copied::Unshiftable);
             }
             if !records.is_empty() {
                 self.rounds[1] += 1;
@@ -337,8 +379,11 @@ impl Mover<'_> {
             }
             let elapsed = self.link.now().saturating_sub(began);
             tracing::debug!(bytes = records.len(), ?left, ?elapsed, "a round of a move");
+            lost_rounds += u32::from(left == Left::Changed && bytes == bytes_max);
             match left {
-                Left::Nothing if is_locked || !shortens_lock(records.len(), last_bytes, bytes_max) => break,
+                Left::Nothing if is_locked || !shortens_lock(records.len(), last_bytes, bytes_max) => {
+                    return Ok(Copied::Enough);
+                }
                 Left::Nothing => last_bytes = records.len(),
                 Left::Unsent if catching == 0 && !is_locked => {
                     // A group on an extract has no queue. Its time goes into cold keys, and so grows with the round.
@@ -351,7 +396,6 @@ impl Mover<'_> {
                 Left::Unsent | Left::Changed => (bytes, catching) = (bytes_max.min(2 * bytes), catching + 1),
             }
         }
-        Ok(true)
     }
 
     /// Waits until the shard's pace allows for the `bytes` of a round. Replicas go first, but only for a while.

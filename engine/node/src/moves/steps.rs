@@ -141,9 +141,9 @@ impl<'a> Move<'a> {
 /// What an export has left to send. Its byte stands in the answer, between the yes and the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// Something that was never sent.
+    /// Something that was never sent, or fewer changes than a round before.
     Unsent,
-    /// Only what has changed since it was sent.
+    /// Changes of what it has sent, on which the round may not have gained.
     Changed,
     /// The target group has all.
     Nothing,

@@ -39,12 +39,26 @@ pub(super) struct Export {
     changed: BTreeSet<Vec<u8>>,
     /// The memory of those notes, while the keys travel in an extract.
     surveyed_bytes: Option<usize>,
+    /// The notes, and the revisions and items of the history, that were unsent when a round last ended in them.
+    unsent_notes: Backlog,
+    unsent_history: Backlog,
     /// How far the history is read, and its unsent items.
     pub(super) history: Departure,
     items: VecDeque<Item>,
     /// The last round, with its answer. A read can be repeated.
     round: u64,
     answer: Vec<u8>,
+}
+
+/// What a full round has left, to be compared with the next one.
+#[derive(Default)]
+struct Backlog(u64);
+
+impl Backlog {
+    /// Notes what is left now, and says whether the rounds gain on the writers.
+    fn leave(&mut self, count: u64) -> Left {
+        if count < std::mem::replace(&mut self.0, count) { Left::Unsent } else { Left::Changed }
+    }
 }
 
 /// The machine's keys that travel with some keys of the program.
@@ -90,6 +104,11 @@ impl Export {
         }
     }
 
+    /// Ends a round that has no room for all notes.
+    fn leave_notes(&mut self) -> Left {
+        self.unsent_notes.leave((self.cleared.len() + self.changed.len()) as u64)
+    }
+
     /// Whether it is to answer a round of an attempt.
     fn is_due(&self, id: TransactionId, round: u64) -> bool {
         self.id == id && [self.round, self.round + 1].contains(&round)
@@ -127,6 +146,7 @@ impl<M: Machine> Ordered<M> {
         };
         export.unsent.clear();
         export.surveyed_bytes.get_or_insert(0);
+        (export.unsent_notes, export.unsent_history) = (Backlog(u64::MAX), Backlog(u64::MAX));
         (export.round, export.answer) = (round, [YES, &[Left::Changed as u8]].concat());
         out.extend_from_slice(&export.answer);
     }
@@ -143,22 +163,32 @@ impl<M: Machine> Ordered<M> {
     fn add_records(&self, export: &mut Export, bytes: usize) -> Result<Left, NotYet> {
         let is_behind = export.changed.len() > CHANGED_MAX;
         // A deleted range goes before all keys that were put after it.
-        for span in export.cleared.drain(..) {
+        while let Some(span) = export.cleared.last() {
+            if export.answer.len() >= bytes {
+                return Ok(export.leave_notes());
+            }
             Written::Cleared(&span.start, span.end.as_deref()).encode(&mut export.answer);
+            export.cleared.pop();
         }
         if !is_behind && !self.add_unsent(export, bytes)? {
             return Ok(Left::Unsent);
         }
         while let Some(key) = export.changed.first() {
             if export.answer.len() >= bytes {
-                return Ok(Left::Changed);
+                return Ok(export.leave_notes());
             }
             Written::Key(key, self.store.0.get(key)?).encode(&mut export.answer);
             export.changed.pop_first();
             machine::Keys::count_step(&self.store);
         }
-        let is_done = export.unsent.is_empty() && self.add_history(export, bytes)?;
-        Ok(if is_done { Left::Nothing } else { Left::Changed })
+        if !export.unsent.is_empty() {
+            return Ok(export.leave_notes());
+        }
+        if self.add_history(export, bytes)? {
+            return Ok(Left::Nothing);
+        }
+        let revisions = self.runner.revisions().end().saturating_sub(export.history.reaches);
+        Ok(export.unsent_history.leave(revisions + export.items.len() as u64))
     }
 
     /// Walks on. True: it has passed all keys.
@@ -205,11 +235,50 @@ impl<M: Machine> Ordered<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ordered::tests::Plain;
+
+    const ROUND_BYTES: usize = 1000;
+
+    /// An export that has sent all keys.
+    fn walked() -> Export {
+        Export { spans: vec![Span::ALL], round: 1, ..Export::default() }
+    }
+
+    fn round_of(export: &mut Export) -> (Left, Vec<u8>) {
+        let left = Ordered::from(Plain).add_records(export, ROUND_BYTES).unwrap();
+        (left, std::mem::take(&mut export.answer))
+    }
+
+    #[test]
+    fn deleted_ranges_fill_no_more_than_a_round_and_go_before_the_keys() {
+        let (mut export, mut writes, mut are_ranges) = (walked(), Writes::default(), Vec::new());
+        (0..200).for_each(|first| writes.clear(vec![first; 40], Some(vec![first; 41])));
+        export.note_writes(&writes, [&b"key"[..]].into_iter());
+        let mut left = Left::Changed;
+        while left != Left::Nothing {
+            let records;
+            (left, records) = round_of(&mut export);
+            assert!(records.len() < ROUND_BYTES + 100, "{}", records.len());
+            are_ranges.extend(Written::decode_all(&records).map(|own| matches!(own, Written::Cleared(..))));
+        }
+        assert_eq!(are_ranges, [&[true; 200][..], &[false]].concat());
+    }
+
+    #[test]
+    fn a_round_says_whether_it_has_gained_on_the_writers() {
+        let (mut export, mut numbers) = (walked(), 0..u32::MAX);
+        let lefts = [100, 0, 5, 50, 0].map(|count| {
+            let keys = Vec::from_iter(numbers.by_ref().take(count).map(|number| format!("{number:0100}")));
+            export.note_writes(&Writes::default(), keys.iter().map(String::as_bytes));
+            round_of(&mut export).0
+        });
+        assert_eq!(lefts, [Left::Changed, Left::Unsent, Left::Unsent, Left::Changed, Left::Unsent]);
+    }
 
     /// Whether an export answers its second round after writes of some different keys, each of them twice.
     fn goes_on(is_surveyed: bool, count: usize) -> bool {
         let surveyed_bytes = is_surveyed.then_some(0);
-        let mut export = Export { spans: vec![Span::ALL], round: 1, surveyed_bytes, ..Export::default() };
+        let mut export = Export { surveyed_bytes, ..walked() };
         for number in (0..count).chain(0..count) {
             let mut key = number.to_le_bytes().to_vec();
             key.resize(SURVEYED_BYTES_MAX / 1024 - NOTE_BYTES, 0);

@@ -17,10 +17,10 @@ type Key = Vec<u8>;
 type Found = Vec<(Key, Vec<u8>)>;
 
 /// A machine that exposes the map's operations directly.
-struct Plain;
+pub(super) struct Plain;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Change {
+pub(super) enum Change {
     Put(Key, Vec<u8>),
     Delete(Key),
     /// All keys from the first up to the second.
@@ -30,7 +30,7 @@ enum Change {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Question {
+pub(super) enum Question {
     Get(Key),
     Range(Bound<Key>, Bound<Key>, bool),
     Prefix(Key),

@@ -408,6 +408,53 @@ fn a_large_map_splits_by_itself_near_its_middle_and_only_after_the_call() {
 }
 
 #[test]
+fn small_neighbours_merge_by_themselves() {
+    let cluster =
+        growing(1, |node| node.options(|options| options.balance_after = Duration::from_millis(50)));
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    map.commit(Batch::new().put("a", "").put("z", "")).wait().unwrap();
+    split(engine, b"m");
+    until(|| first_keys(engine) == [b""]);
+    assert_eq!(map.page(.., 9).wait().unwrap().len(), 2);
+}
+
+/// Small segments make small rounds.
+#[test]
+fn a_split_and_a_merge_end_beside_writers_that_outrun_their_rounds() {
+    const KEYS: u32 = 100;
+    let cluster = growing(1, |node| node.segment_bytes(64 << 10));
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    let write_all = |round: u8| {
+        let answers = Vec::from_iter((0..KEYS).map(|key| map.put(format!("z{key}"), [round; 1000])));
+        answers.into_iter().for_each(|answer| answer.wait().unwrap());
+    };
+    write_all(0);
+    let last = scope(|scope| {
+        let moves = scope.spawn(|| {
+            split(engine, b"m");
+            merge(engine, 1);
+        });
+        (1..=u8::MAX).cycle().take_while(|_| !moves.is_finished()).inspect(|round| write_all(*round)).last()
+    });
+    let values = map.snapshot().wait().unwrap().range(..).into_iter().map(|item| item.unwrap().1);
+    assert_eq!(values.filter(|value| *value == [last.unwrap(); 1000]).count(), KEYS as usize);
+}
+
+#[test]
+fn a_transaction_within_a_range_is_one_entry_of_that_range() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    split(engine, &ACCOUNTS.encode_key(&10));
+    let entries = || [1, 2].map(|place| engine.status().groups[place].last.0);
+    let before = entries();
+    (0..200).for_each(|_| wait(transfer(&map, 11, 12)).map(drop).unwrap());
+    until(|| entries()[1] >= before[1] + 200);
+    // The last entries of the split may be among them.
+    let [other, own] = [0, 1].map(|place| entries()[place] - before[place]);
+    assert!(other < 20 && own < 220, "{other} {own}");
+}
+
+#[test]
 fn a_large_range_travels_as_files_with_its_ids_leases_and_history() {
     let by_files = |options: &mut ringraft::Options| {
         options.snapshot_after_mib = Some(ringraft::Mib::from_bytes(1 << 20))
