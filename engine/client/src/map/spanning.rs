@@ -21,7 +21,7 @@ impl Map {
     ) -> Result<Vec<Item>, MapError> {
         let mut tx = self.begin_with(Scope::AsRead(Vec::new())).await?;
         loop {
-            let scan = tx.range(ends.clone()).limit(limit);
+            let scan = tx.range(ends.clone()).with_locks().limit(limit);
             match if descending { scan.rev() } else { scan }.into_vec().await {
                 Err(error @ MapError::Expired(_)) => tx = tx.commit_or_restart().await?.ok_or(error)?,
                 page => return page,

@@ -58,6 +58,28 @@ fn a_released_map_keeps_its_leases_locks_revisions_and_history() {
 }
 
 #[test]
+fn a_released_map_stays_whole_when_it_grows() {
+    let (dir, peers) = (released("0.3.0"), addresses::<3>());
+    let dir = dir.path().join("map");
+    let nodes = [1, 2, 3].map(|id| node(id, &dir, &peers).start(Map::machine).unwrap());
+    let map = make_leader(&nodes[0]).map().unwrap();
+    assert_map_is_whole(&map, &std::fs::read_to_string(dir.join("events")).unwrap());
+    let dated = || {
+        let keys = map.page(.., 100).wait().unwrap().into_iter().map(|(key, _)| key);
+        Vec::from_iter(keys.map(|key| (map.get_with_revision(&key).wait().unwrap(), key)))
+    };
+    let (before, held) = (dated(), map.holder("held").wait().unwrap().unwrap());
+    upgrade(&nodes);
+    wait(nodes[0].grow_map()).unwrap();
+    [&b"freed/2"[..], b"long/2"].into_iter().for_each(|key| super::growing::split(&nodes[0], key));
+    assert_eq!(dated(), before);
+    assert_eq!(map.holder("held").wait().unwrap().unwrap().token, held.token);
+    assert!(map.lock("released", PATIENCE).wait().unwrap().token() > held.token);
+    let first = wait(map.watch("long/2", 0).recv()).unwrap();
+    assert_eq!(first.changes[0].0, b"long/2");
+}
+
+#[test]
 fn a_released_machine_of_version_2_replays_each_entry_by_its_version_and_keeps_its_timers() {
     let (dir, peers) = (released("0.3.0"), addresses::<3>());
     let settings = |id| node(id, &dir.path().join("stock"), &peers);

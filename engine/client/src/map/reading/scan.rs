@@ -71,6 +71,12 @@ impl<K: 'static, T: 'static> Scan<K, T> {
         self
     }
 
+    /// With the keys of locks, which [`Map::page`](crate::map::Map::page) gives too.
+    pub(in crate::map) fn with_locks(mut self) -> Scan<K, T> {
+        self.walk.has_locks = true;
+        self
+    }
+
     /// At most this many items.
     pub fn limit(mut self, items: usize) -> Scan<K, T> {
         self.walk.left = self.walk.left.min(items);

@@ -21,6 +21,8 @@ pub(super) struct RangeWalk {
     reader: Reader,
     pub(super) course: Course,
     pub(super) has_revisions: bool,
+    /// Whether it gives the keys of locks.
+    pub(super) has_locks: bool,
     /// The most items that are still to come.
     pub(super) left: usize,
     /// The keys beyond the pages so far.
@@ -74,6 +76,7 @@ impl RangeWalk {
             reader,
             course: Course { descending: false, has_values: true },
             has_revisions: false,
+            has_locks: false,
             left: usize::MAX,
             unread: span,
             page: (Vec::new(), 0),
@@ -112,7 +115,7 @@ impl RangeWalk {
                     ready!(self.poll_page(context))?;
                     continue;
                 }
-                (Some(row), _) if row.key.starts_with(LOCKS) => {
+                (Some(row), _) if row.key.starts_with(LOCKS) && !self.has_locks => {
                     *place = next_place;
                     continue;
                 }
