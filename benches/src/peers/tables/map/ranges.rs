@@ -170,10 +170,11 @@ fn compare_transfers(lab: &Lab<'_>, figures: &mut Figures) -> Result<()> {
     let cpu_us = |letter| cell("transfers", || transfer(&map, letter)).map(|(.., cpu_us)| cpu_us);
     figures.note("µs of CPU for a transfer in a map that does not grow", cpu_us(b'b')?);
     wait(engine.grow_map())?;
+    figures.note("in one that grows and has one range", cpu_us(b'b')?);
     wait(engine.split_map(b"m"))?;
     await_ranges(engine, 2)?;
     let [within, between] = [cpu_us(b'b')?, cpu_us(b'z')?];
-    figures.note("within one range", within);
+    figures.note("within one of two ranges", within);
     figures.note("between two ranges", between);
     figures.note("the ratio of these two", between / within);
     Ok(())
