@@ -26,6 +26,10 @@ fn write_keys(cluster: &Cluster, prefix: &str) {
 
 fn write_and_save(cluster: &Cluster, prefix: &str) {
     write_keys(cluster, prefix);
+    // A read waits for the Commits of an MSET over groups, which follow its reply.
+    cluster
+        .command(&format!("EXISTS {}", repeated(100, |n| format!("{prefix}{n}"))), PATIENCE)
+        .expect("it serves");
     in_directory(cluster, 1, &format!("$R snapshot take --wait 1m --target {}", cluster.address(1)));
 }
 
