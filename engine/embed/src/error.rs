@@ -177,7 +177,7 @@ pub enum RegroupError {
     Busy,
     /// The slot or the groups name no boundary.
     #[error(
-        "a split is at a slot from 1 to 16383, or in a map at a key of 1 to 1,024 bytes, and a merge is of two groups that are neighbours"
+        "a split is at a slot from 1 to 16383, or in a map at a key of 1 to 1,024 bytes, and a merge is of two groups that exist and are neighbours"
     )]
     NoBoundary,
     /// All splits of a cluster's life share the ids of groups.

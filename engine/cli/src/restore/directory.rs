@@ -61,7 +61,7 @@ pub(super) fn restore(
 ) -> Result<(), Failure> {
     let machine = source.machine.as_ref().map_or("Redis".to_owned(), ToString::to_string);
     let (groups, files) =
-        (source.group_count, source.groups.iter().map(|group| group.files.len()).sum::<usize>());
+        (source.present_group_count(), source.groups.iter().map(|group| group.files.len()).sum::<usize>());
     let what = format!("{} {}: {machine}, {groups} groups, {files} files", source.name, source.cluster);
     let summary = json!({ "cluster": source.cluster, "machine": source.machine, "groups": groups, "files": files, "restored": !args.check });
     let done = match into {

@@ -27,9 +27,9 @@ pub enum MapError {
     )]
     SeveralRanges,
     /// As [`WatchError::TooOld`], or a [`Watch`](super::Watch) has met the deletion of a large range. Ask for [`Map::revision`](super::Map::revision), read what there is, and watch after that.
-    #[error("what changed up to entry {from} is not known any more")]
+    #[error("what changed up to revision {from} is not known any more")]
     TooOld {
-        /// The first entry that one can watch behind.
+        /// The first revision that one can watch behind.
         from: u64,
     },
     /// As [`WatchError::OtherCluster`].
@@ -93,8 +93,10 @@ pub enum Expiry {
     /// The replica in this process has stopped, or is about to for a damaged file.
     #[error("its replica has stopped")]
     Stopped,
-    /// The leader has changed, has revoked it, or has seen no read for a minute. A leader keeps no record of which.
-    #[error("the leader does not hold it, as after a change of leader or a minute without a read")]
+    /// The leader has changed, has revoked it, or has seen no read for a minute, or its range was merged away. A leader keeps no record of which.
+    #[error(
+        "the leader does not hold it, as after a change of leader, a merge of its range or a minute without a read"
+    )]
     NotHeld,
     /// A closure of `transact` has gone on to a further range of a growing map, and what it had read has changed meanwhile.
     #[error("what its transaction had read has changed before that read a further range")]

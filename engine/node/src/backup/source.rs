@@ -97,6 +97,11 @@ struct Candidates {
 }
 
 impl Source {
+    /// The number of its groups, which for a growing map is that of its ranges.
+    pub fn present_group_count(&self) -> usize {
+        self.table.as_ref().map_or(self.group_count as usize, |table| table.key_ranges().count())
+    }
+
     /// Opens a backup, or the data directory of a stopped node. Nothing in it is changed.
     pub fn open(dir: &Path) -> Result<Source, BackupError> {
         Source::open_all(&[dir.to_owned()], Reading::default())
