@@ -299,6 +299,23 @@ fn a_snapshot_of_several_ranges_is_read_from_local_followers() {
 }
 
 #[test]
+fn a_scan_over_many_ranges_doubles_those_that_it_has_taken() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    let keys = Vec::from_iter((b'a'..=b'p').map(|key| vec![key]));
+    keys.iter().for_each(|key| map.put(key.clone(), "").wait().unwrap());
+    keys[1..].iter().for_each(|key| split(engine, key));
+    let [forth, back] = [map.page(.., 99), map.page_back(.., 99)].map(|page| page.wait().unwrap());
+    assert!(forth.iter().map(|(key, _)| key).eq(&keys) && back.iter().rev().eq(&forth));
+    let scan_five = async |tx: &ringraft::Transaction| {
+        assert_eq!(tx.range(..).limit(5).into_vec().await?, forth[..5]);
+        until(|| metric(engine, "read_snapshots") == 8);
+        Ok::<_, ringraft::MapError>(())
+    };
+    wait(map.transact(scan_five)).unwrap();
+}
+
+#[test]
 fn a_long_history_of_all_sizes_comes_whole_through_splits_and_merges() {
     let cluster = growing(1, |node| node);
     let (engine, mut random) = (cluster.node(1), fastrand::Rng::with_seed(1));
@@ -542,7 +559,8 @@ fn the_tools_split_at_keys_show_them_as_text_and_back_them_up() {
     run("backup --out saved").unwrap();
     assert!(!run("group merge 1 2 --wait 1m").unwrap().contains(r"\x1b"));
 
-    tool(dir.path(), "restore --from saved --data node-1 --node 1 --shards 1").unwrap();
+    let said = tool(dir.path(), "restore --from saved --data node-1 --node 1 --shards 1").unwrap();
+    assert!(said.contains("3 groups"), "{said}");
     let restored = node(1, dir.path(), &addresses::<1>()).start(Map::machine).unwrap();
     assert_eq!(ready(&restored).map().unwrap().page(.., 9).wait().unwrap().len(), 3);
     assert_eq!(restored.map_ranges().len(), 3);

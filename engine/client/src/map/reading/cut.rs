@@ -4,7 +4,7 @@
 //! which counts only if all that it has read so far is unchanged. If it has read only keys that are there, its second range needs no locks: it
 //! takes that range alone, and then has the first one check those reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{join_all, try_join_all};
@@ -256,8 +256,13 @@ impl Cut {
             let mut pieces = held.iter().map(|piece| (piece, piece.keys.and(&rest)));
             let Some((piece, mut keys)) = pieces.find(|(_, keys)| !keys.is_empty() && is_front(keys)) else {
                 let mut pieces = self.map.1.routes().pieces(&rest);
-                pieces.retain(|(keys, _)| is_front(keys));
-                self.take(pieces.into_iter().map(|(keys, _)| keys).collect(), fetched.as_deref()).await?;
+                if course.descending {
+                    pieces.reverse();
+                }
+                // Each further range has all taken anew, so a long scan doubles their number at once.
+                let count = BTreeSet::from_iter(held.iter().map(|piece| piece.snapshot.route)).len().max(1);
+                let more = pieces.into_iter().take(count).map(|(keys, _)| keys);
+                self.take(more.collect(), fetched.as_deref()).await?;
                 continue;
             };
             let mut page =

@@ -21,7 +21,7 @@ pub(super) struct RangeWalk {
     reader: Reader,
     pub(super) course: Course,
     pub(super) has_revisions: bool,
-    /// Whether it gives the keys of locks.
+    /// Whether it gives the keys of locks. It never gives the floor of their tokens, whose key is their prefix.
     pub(super) has_locks: bool,
     /// The most items that are still to come.
     pub(super) left: usize,
@@ -115,7 +115,7 @@ impl RangeWalk {
                     ready!(self.poll_page(context))?;
                     continue;
                 }
-                (Some(row), _) if row.key.starts_with(LOCKS) && !self.has_locks => {
+                (Some(row), _) if row.key.starts_with(LOCKS) && (!self.has_locks || row.key == LOCKS) => {
                     *place = next_place;
                     continue;
                 }
