@@ -316,6 +316,8 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 fn send_every_command(options: Options, elements: usize, may_refuse: bool, is_chosen: fn(&str) -> bool) {
     let cluster = start(Options { groups: Some(1), share: Share::Machine, ..options });
     assert_eq!(unknown_commands(&cluster), [""; 0], "add these to every_command.txt");
+    // A script reads a whole value, which takes seconds on a slow machine.
+    cluster.command("CONFIG SET busy-reply-threshold 60000", PATIENCE).expect("it serves");
     let (Some(redis), Some(target)) = (Redis::start_named(REDIS_8), Redis::start_named(REDIS_8)) else {
         return;
     };
