@@ -299,6 +299,33 @@ fn a_snapshot_of_several_ranges_is_read_from_local_followers() {
 }
 
 #[test]
+fn a_clients_transaction_outlives_a_merge_unless_its_reads_have_changed() {
+    let cluster = growing(1, |node| node);
+    let (engine, client) = (cluster.node(1), wait(cluster.client().timeout(PATIENCE).connect()).unwrap());
+    let map = client.map().unwrap();
+    [b"m", b"t"].into_iter().for_each(|key| split(engine, key));
+    ["u", "v", "w"].into_iter().for_each(|key| map.put(key, "old").wait().unwrap());
+    let [kept, changed] = ["u", "v"].map(|key| {
+        let tx = map.begin().wait().unwrap();
+        assert_eq!(tx.get(key).wait(), Ok(Some("old".into())));
+        tx
+    });
+    let snapshot = map.snapshot().wait().unwrap();
+    map.commit(Batch::new().put("v", "new").put("w", "new")).wait().unwrap();
+    let gone = engine.map_ranges()[2].0;
+    merge(engine, 2);
+    until(|| engine.status().groups.iter().all(|group| group.group != gone));
+    let expired = Err(ringraft::MapError::Expired(ringraft::map::Expiry::NotHeld));
+    until(|| snapshot.get("w").wait() == expired);
+
+    assert_eq!(changed.get("w").wait(), expired);
+    assert_eq!(kept.get("w").wait(), Ok(Some("new".into())));
+    kept.put("a", "written");
+    kept.commit().wait().unwrap();
+    assert_eq!(map.get("a").wait(), Ok(Some("written".into())));
+}
+
+#[test]
 fn a_scan_over_many_ranges_doubles_those_that_it_has_taken() {
     let cluster = growing(1, |node| node);
     let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());

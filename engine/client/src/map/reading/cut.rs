@@ -3,6 +3,8 @@
 //! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
 //! which counts only if all that it has read so far is unchanged. If it has read only keys that are there, its second range needs no locks: it
 //! takes that range alone, and then has the first one check those reads.
+//!
+//! The cut of any transaction is also taken anew if a leader no longer holds its part, as after a merge or a move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -24,9 +26,15 @@ use crate::map::machine::{Found, MapMachine, Question};
 use crate::map::ranges::routes::{Ask, Held, Route, Routes};
 use crate::map::{Expiry, LOCKS, MapError, wrong_answer};
 
+/// How often a read has its cut taken anew because a leader no longer holds a part.
+const RENEWALS_MAX: usize = 4;
+
 /// The ranges of a growing map that a snapshot has from its beginning.
 #[derive(Clone)]
 pub(in crate::map) enum Scope {
+    /// All, at a moment that never changes.
+    Snapshot,
+    /// All, for a transaction.
     All,
     /// None. Its first read takes those of these keys along, which an earlier attempt has needed.
     AsRead(Vec<Span>),
@@ -67,8 +75,10 @@ fn place_of(held: &[Piece], key: &[u8]) -> Option<usize> {
 
 impl Cut {
     pub(super) async fn open(map: Routed, scope: Scope) -> Result<Cut, MapError> {
+        let has_all = !matches!(scope, Scope::AsRead(_));
         let (wanted, fetched) = match scope {
-            Scope::All => (Vec::new(), None),
+            Scope::Snapshot => (Vec::new(), None),
+            Scope::All => (Vec::new(), Some(Reads::default().into())),
             Scope::AsRead(wanted) => (wanted, Some(Reads::default().into())),
         };
         let cut = Cut {
@@ -76,7 +86,7 @@ impl Cut {
             pieces: Pieces { held: Arc::new([]), wanted, left: Marks::default() }.into(),
             fetched,
         };
-        if cut.fetched.is_none() {
+        if has_all {
             cut.take(vec![Span::ALL], None).await?;
         }
         Ok(cut)
@@ -104,7 +114,7 @@ impl Cut {
         let (before, Cursor { floor, marks, .. }) = (self.held(), self.cursor());
         let reads = fetched.filter(|_| !before.is_empty() && !machine::mutant!("growing.cut_not_checked"));
         let reads = reads.map(|reads| Box::new(Reads { at: (floor, 0), marks, ..reads.clone() }));
-        if let Some(reads) = &reads
+        if let Some(reads) = reads.as_ref().filter(|_| !more.is_empty())
             && self.turn_to(&more, &before, reads).await?
         {
             return Ok(());
@@ -171,8 +181,8 @@ impl Cut {
     ) -> Result<Arc<[Piece]>, MapError> {
         let demand =
             |route: Route| Some((route.group(), demand_of_follower(&self.map.0, route, Offered::Each)?));
-        let mut demands =
-            BTreeMap::from_iter(routes.all().filter(|_| self.fetched.is_none()).filter_map(demand));
+        let is_whole = spans.contains(&Span::ALL);
+        let mut demands = BTreeMap::from_iter(routes.all().filter(|_| is_whole).filter_map(demand));
         let first = spans.first().map_or(routes.home, |span| routes.of(&span.start));
         let answer = self.map.1.ask::<Option<Vec<Held>>>(Err(first.group()), Ask::Cut(spans, reads).encode());
         let held = answer.await?.ok_or_else(wrong_answer)?.1.ok_or(MapError::Expired(Expiry::Changed))?;
@@ -207,10 +217,18 @@ impl Cut {
     pub(super) async fn read(&self, reading: Reading) -> Result<Page, MapError> {
         let mut fetched =
             futures_util::future::OptionFuture::from(self.fetched.as_ref().map(|own| own.lock())).await;
-        match reading {
-            Reading::Keys(keys) => self.read_keys(&keys, fetched.as_deref_mut()).await,
-            Reading::Range(span, course, limit) => {
-                self.read_span(of_program(&span), (course, limit), fetched.as_deref_mut()).await
+        let mut renewals = 0..RENEWALS_MAX;
+        loop {
+            let page = match &reading {
+                Reading::Keys(keys) => self.read_keys(keys, fetched.as_deref_mut()).await,
+                Reading::Range(span, course, limit) => {
+                    self.read_span(of_program(span), (*course, *limit), fetched.as_deref_mut()).await
+                }
+            };
+            let is_lost = matches!(page, Err(MapError::Expired(Expiry::NotHeld)));
+            match fetched.as_deref().filter(|_| is_lost && renewals.next().is_some()) {
+                Some(fetched) if self.take(Vec::new(), Some(fetched)).await.is_ok() => {}
+                _ => return page,
             }
         }
     }

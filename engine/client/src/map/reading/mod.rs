@@ -88,7 +88,7 @@ impl Map {
         let group = self.whole();
         Answer::new(async move {
             Ok(Snapshot(Reader {
-                source: Arc::new(Source::open(group.await?, age, Scope::All).await?),
+                source: Arc::new(Source::open(group.await?, age, Scope::Snapshot).await?),
                 draft: None,
             }))
         })
