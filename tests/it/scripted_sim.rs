@@ -1,7 +1,5 @@
 //! The scripted tests in the simulation of whole nodes, on many seeds.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
