@@ -32,7 +32,7 @@ const ROUND_TIME: Duration = Duration::from_millis(8);
 const CATCHING_ROUNDS: u32 = 24;
 /// The writers have outrun a move once this many rounds of the largest size have not gained on them.
 const LOST_ROUNDS_MAX: u32 = 24;
-/// Such writers wait for at least this time and this many rounds at once.
+/// Such writers wait for at least this time and this many rounds at once. Each lock takes one round more, so the move ends whatever they write in between.
 const BRAKING_TIME: Duration = Duration::from_millis(500);
 const BRAKING_ROUNDS: u64 = 8;
 /// How often the step asks for its locks.
@@ -94,8 +94,8 @@ pub(super) enum Copying {
     All,
     /// The same for the changes since an extract. A group of hash slots gives up if they are too many.
     Changes,
-    /// Under a lock that holds such writers back: as many as fit [`BRAKING_TIME`].
-    Braking,
+    /// Under a lock that holds such writers back: this many, or as many as fit [`BRAKING_TIME`].
+    Braking(u64),
     /// Under the lock: all that is left.
     Locked,
 }
@@ -271,11 +271,11 @@ impl Mover<'_> {
             tracing::info!(%from, %to, "holds the writers back, since they change keys faster than those move");
         }
         // The commands that have waited for one lock run before the next.
-        loop {
+        for rounds in BRAKING_ROUNDS.. {
             self.lock().await?;
             copied = match copied {
                 Copied::Enough => self.copy(cargo, Copying::Locked).await?,
-                Copied::Outrun => self.copy(cargo, Copying::Braking).await?,
+                Copied::Outrun => self.copy(cargo, Copying::Braking(rounds)).await?,
                 Copied::Unshiftable => Copied::Unshiftable,
             };
             if copied != Copied::Outrun {
@@ -346,10 +346,10 @@ impl Mover<'_> {
     /// Copies rounds of records.
     async fn copy(&mut self, cargo: &impl Cargo, copying: Copying) -> Result<Copied, Trouble> {
         let bytes_max = cargo.round_bytes_max(self.link.coordinator.piece_bytes);
-        let is_locked = matches!(copying, Copying::Locked | Copying::Braking);
+        let is_locked = matches!(copying, Copying::Locked | Copying::Braking(_));
         let (mut bytes, mut catching) = (if is_locked { bytes_max } else { ROUND_BYTES.min(bytes_max) }, 0);
         let (mut last_bytes, mut lost_rounds) = (usize::MAX, 0);
-        let (last_round, until) = (self.rounds[0] + BRAKING_ROUNDS, self.link.now() + BRAKING_TIME);
+        let (first_round, until) = (self.rounds[0], self.link.now() + BRAKING_TIME);
         loop {
             let began = self.link.now();
             match copying {
@@ -357,7 +357,7 @@ impl Mover<'_> {
                 Copying::All | Copying::Changes if lost_rounds == LOST_ROUNDS_MAX => {
                     return Ok(Copied::Outrun);
                 }
-                Copying::Braking if self.rounds[0] >= last_round && began >= until => {
+                Copying::Braking(rounds) if self.rounds[0] - first_round >= rounds && began >= until => {
                     return Ok(Copied::Outrun);
                 }
                 _ => self.rounds[0] += 1,

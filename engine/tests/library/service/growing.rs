@@ -60,8 +60,11 @@ fn beside_transfers(maps: &[Map], work: impl FnOnce()) {
     });
 }
 
+/// The sum in a snapshot. That of a client ends with a range that is merged away.
 fn sum(map: &Map) -> i64 {
-    balances(&map.snapshot().wait().unwrap()).unwrap().iter().sum()
+    let lost = Err(ringraft::MapError::Expired(ringraft::map::Expiry::NotHeld));
+    let mut tries = (0..10).map(|_| balances(&map.snapshot().wait().unwrap()));
+    tries.find(|found| *found != lost).unwrap().unwrap().iter().sum()
 }
 
 #[test]
@@ -472,6 +475,7 @@ fn a_split_and_a_merge_end_beside_writers_that_outrun_their_rounds() {
         let answers = Vec::from_iter((0..KEYS).map(|key| map.put(format!("z{key}"), [round; 1000])));
         answers.into_iter().for_each(|answer| answer.wait().unwrap());
     };
+    map.set_history(256 << 10).wait().unwrap();
     write_all(0);
     let last = scope(|scope| {
         let moves = scope.spawn(|| {
