@@ -52,12 +52,15 @@ pub(super) struct Export {
 
 /// What a full round has left, to be compared with the next one.
 #[derive(Default)]
-struct Backlog(u64);
+struct Backlog(Option<u64>);
 
 impl Backlog {
+    /// One on which the next round gains, whatever it leaves.
+    const ENDLESS: Backlog = Backlog(Some(u64::MAX));
+
     /// Notes what is left now, and says whether the rounds gain on the writers.
     fn leave(&mut self, count: u64) -> Left {
-        if count < std::mem::replace(&mut self.0, count) { Left::Unsent } else { Left::Changed }
+        if Some(count) < self.0.replace(count) { Left::Unsent } else { Left::Changed }
     }
 }
 
@@ -146,7 +149,7 @@ impl<M: Machine> Ordered<M> {
         };
         export.unsent.clear();
         export.surveyed_bytes.get_or_insert(0);
-        (export.unsent_notes, export.unsent_history) = (Backlog(u64::MAX), Backlog(u64::MAX));
+        (export.unsent_notes, export.unsent_history) = (Backlog::ENDLESS, Backlog::ENDLESS);
         (export.round, export.answer) = (round, [YES, &[Left::Changed as u8]].concat());
         out.extend_from_slice(&export.answer);
     }
@@ -171,6 +174,10 @@ impl<M: Machine> Ordered<M> {
             export.cleared.pop();
         }
         if !is_behind && !self.add_unsent(export, bytes)? {
+            // Notes gather beside the walk at any rate of writes, so only rounds of notes in a row are compared.
+            if export.unsent_notes.0.is_some() {
+                export.unsent_notes = Backlog::ENDLESS;
+            }
             return Ok(Left::Unsent);
         }
         while let Some(key) = export.changed.first() {
@@ -235,7 +242,7 @@ impl<M: Machine> Ordered<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ordered::tests::Plain;
+    use crate::ordered::tests::{Change, Plain, World};
 
     const ROUND_BYTES: usize = 1000;
 
@@ -273,6 +280,21 @@ mod tests {
             round_of(&mut export).0
         });
         assert_eq!(lefts, [Left::Changed, Left::Unsent, Left::Unsent, Left::Changed, Left::Unsent]);
+    }
+
+    #[test]
+    fn notes_that_gather_beside_the_walk_are_no_loss_while_that_goes_on() {
+        let (mut export, mut world) = (Export { unsent: vec![Span::ALL], ..walked() }, World::new());
+        world.apply(&[Change::Put(b"key".into(), Vec::new())]);
+        let keys = Vec::from_iter((0..=CHANGED_MAX).map(usize::to_be_bytes));
+        // A round without room ends in the walk, unless the notes go first.
+        let mut round = |is_behind: bool| {
+            export.changed.extend(keys.iter().filter(|_| is_behind).map(|key| key.to_vec()));
+            export.answer.clear();
+            world.machine.add_records(&mut export, if is_behind { ROUND_BYTES } else { 0 }).unwrap()
+        };
+        let lost = [true, false, true, false, true, true].map(|is_behind| round(is_behind) == Left::Changed);
+        assert_eq!(lost, [true, false, false, false, false, true]);
     }
 
     /// Whether an export answers its second round after writes of some different keys, each of them twice.

@@ -93,19 +93,19 @@ impl Machine for Plain {
 }
 
 /// A machine with files like a shard's, and the content that the map should have.
-struct World {
-    machine: Ordered<Plain>,
+pub(super) struct World {
+    pub(super) machine: Ordered<Plain>,
     expected: BTreeMap<Key, Vec<u8>>,
     saves: Vec<Entries>,
     index: u64,
 }
 
 impl World {
-    fn new() -> World {
+    pub(super) fn new() -> World {
         World { machine: Plain.into(), expected: BTreeMap::new(), saves: Vec::new(), index: 0 }
     }
 
-    fn apply(&mut self, changes: &[Change]) -> (u64, Found) {
+    pub(super) fn apply(&mut self, changes: &[Change]) -> (u64, Found) {
         self.index += 1;
         let mut command = encode::<Plain>(&changes.to_vec());
         assert!(self.machine.knows(&command) && self.machine.stamp(&mut command, 1000 + self.index));
