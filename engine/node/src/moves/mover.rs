@@ -35,6 +35,8 @@ const LOST_ROUNDS_MAX: u32 = 24;
 /// Such writers wait for at least this time and this many rounds at once. Each lock takes one round more, so the move ends whatever they write in between.
 const BRAKING_TIME: Duration = Duration::from_millis(500);
 const BRAKING_ROUNDS: u64 = 8;
+/// The time between two such locks, in which the waiting transactions end. The mover is older, and would wound them.
+const BRAKING_GAP: Duration = Duration::from_millis(100);
 /// How often the step asks for its locks.
 const LOCK_ATTEMPTS: u32 = 16;
 /// How often a step looks whether hidden keys are freed, and the time between two looks.
@@ -270,7 +272,6 @@ impl Mover<'_> {
         if copied == Copied::Outrun {
             tracing::info!(%from, %to, "holds the writers back, since they change keys faster than those move");
         }
-        // The commands that have waited for one lock run before the next.
         for rounds in BRAKING_ROUNDS.. {
             self.lock().await?;
             copied = match copied {
@@ -281,6 +282,8 @@ impl Mover<'_> {
             if copied != Copied::Outrun {
                 break;
             }
+            self.link.begin_anew();
+            self.link.sleep(BRAKING_GAP).await;
         }
         if copied == Copied::Enough {
             return self.cut_over(cargo, slots).await;
