@@ -7,12 +7,13 @@ use machine::format::Format;
 use serde_bytes::ByteBuf;
 
 use super::command::Commit;
+use super::keys::{lock_keys, span_of};
 use super::reading::cut::Scope;
 use super::{Item, Map, MapError, MapMachine, Router, wrong_answer};
 use crate::group::{Handle, propose_result};
 
 impl Map {
-    /// A page of one moment. It takes only the ranges that it reaches.
+    /// A page of one moment. It takes at most twice the ranges that it reaches.
     pub(super) async fn page_over_ranges(
         &self,
         ends: (Bound<ByteBuf>, Bound<ByteBuf>),
@@ -20,10 +21,13 @@ impl Map {
         limit: usize,
     ) -> Result<Vec<Item>, MapError> {
         let mut tx = self.begin_with(Scope::AsRead(Vec::new())).await?;
+        let has_locks = !span_of(&ends).and(&lock_keys()).is_empty();
         loop {
-            let scan = tx.range(ends.clone()).with_locks().limit(limit);
+            let (scan, before) = (tx.range(ends.clone()).with_locks().limit(limit), tx.source.cursor());
             match if descending { scan.rev() } else { scan }.into_vec().await {
                 Err(error @ MapError::Expired(_)) => tx = tx.commit_or_restart().await?.ok_or(error)?,
+                // The check of a cut that is taken anew leaves out the keys of locks, so those are read again.
+                Ok(_) if has_locks && tx.source.cursor() != before => {}
                 page => return page,
             }
         }
