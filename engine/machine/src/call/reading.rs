@@ -102,7 +102,7 @@ pub enum Reading {
 }
 
 /// The answer to a read.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Page {
     /// Encoded [rows](Row).
     pub rows: ByteBuf,

@@ -346,6 +346,44 @@ fn a_scan_over_many_ranges_doubles_those_that_it_has_taken() {
 }
 
 #[test]
+fn a_page_over_ranges_has_the_locks_of_its_moment() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) = (cluster.node(1), cluster.node(1).map().unwrap());
+    [b"f", b"m"].iter().for_each(|key| split(engine, *key));
+    scope(|scope| {
+        let holder = scope.spawn(|| {
+            for _ in 0..200 {
+                let lock = map.lock("name", PATIENCE).wait().unwrap();
+                map.put("z", "held").wait().unwrap();
+                map.delete("z").wait().unwrap();
+                lock.unlock().wait().unwrap();
+            }
+        });
+        while !holder.is_finished() {
+            let page = map.page(.., 9).wait().unwrap();
+            assert!(page.first().is_none_or(|(key, _)| key.starts_with(ringraft::map::LOCKS)), "{page:?}");
+        }
+    });
+}
+
+#[test]
+fn reads_that_are_set_aside_hold_up_no_other_read_of_their_transaction() {
+    let cluster = growing(1, |node| node);
+    let (engine, map) =
+        (cluster.node(1), wait(cluster.client().timeout(PATIENCE).connect()).unwrap().map().unwrap());
+    split(engine, b"m");
+    map.commit(Batch::new().put("a", "1").put("z", "2")).wait().unwrap();
+    for count in 1..9 {
+        let tx = map.begin().wait().unwrap();
+        let mut aside = Vec::from_iter((0..count).map(|_| tx.range(..).count()));
+        let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
+        aside.retain_mut(|scan| std::pin::Pin::new(scan).poll(context).is_pending());
+        assert_eq!(tx.get("z").wait().unwrap().unwrap(), b"2");
+        aside.into_iter().rev().for_each(|scan| assert_eq!(scan.wait(), Ok(2)));
+    }
+}
+
+#[test]
 fn a_long_history_of_all_sizes_comes_whole_through_splits_and_merges() {
     let cluster = growing(1, |node| node);
     let (engine, mut random) = (cluster.node(1), fastrand::Rng::with_seed(1));

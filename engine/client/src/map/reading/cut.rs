@@ -1,6 +1,6 @@
 //! A snapshot of a growing map: a *cut*, which is one snapshot of each range, all of one moment.
 //!
-//! The cut of a closure of `transact` begins empty, and has only the ranges that it reads. To read a further one it is taken anew,
+//! The cut of a closure of `transact` begins empty, and gets ranges as it reads them. To read a further one it is taken anew,
 //! which counts only if all that it has read so far is unchanged. If it has read only keys that are there, its second range needs no locks: it
 //! takes that range alone, and then has the first one check those reads.
 //!
@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{join_all, try_join_all};
+use futures_util::lock::OwnedMutexGuard;
 use machine::call::reading::{Course, Offered, Page, Reading};
 use machine::call::request;
 use machine::format::Format;
@@ -19,6 +20,7 @@ use serde_bytes::ByteBuf;
 use super::Cursor;
 use super::range_snapshot::{RangeSnapshot, Routed, demand_of_follower};
 use super::source::Dated;
+use super::turns::Turns;
 use crate::link::lock;
 use crate::map::command::{Checked, Clause, Commit, Priority, Reads};
 use crate::map::keys::{DATA, behind, span_under};
@@ -44,7 +46,7 @@ pub(super) struct Cut {
     map: Routed,
     pieces: Mutex<Pieces>,
     /// All that it has fetched, while it may be taken anew. Its reads then take turns.
-    fetched: Option<futures_util::lock::Mutex<Reads>>,
+    fetched: Option<Turns<Reads, Result<Page, MapError>>>,
 }
 
 /// Some keys of the program, and the snapshot of their range. The home can have two pieces.
@@ -78,8 +80,8 @@ impl Cut {
         let has_all = !matches!(scope, Scope::AsRead(_));
         let (wanted, fetched) = match scope {
             Scope::Snapshot => (Vec::new(), None),
-            Scope::All => (Vec::new(), Some(Reads::default().into())),
-            Scope::AsRead(wanted) => (wanted, Some(Reads::default().into())),
+            Scope::All => (Vec::new(), Some(Turns::new(Reads::default()))),
+            Scope::AsRead(wanted) => (wanted, Some(Turns::new(Reads::default()))),
         };
         let cut = Cut {
             map,
@@ -214,9 +216,20 @@ impl Cut {
         Some(found)
     }
 
-    pub(super) async fn read(&self, reading: Reading) -> Result<Page, MapError> {
-        let mut fetched =
-            futures_util::future::OptionFuture::from(self.fetched.as_ref().map(|own| own.lock())).await;
+    pub(super) async fn read(self: &Arc<Cut>, reading: Reading) -> Result<Page, MapError> {
+        let Some(turns) = &self.fetched else { return self.read_in_turn(reading, None).await };
+        let cut = Arc::clone(self);
+        let read = async move |mut fetched: OwnedMutexGuard<Reads>| {
+            cut.read_in_turn(reading, Some(&mut fetched)).await
+        };
+        turns.run(&self.map.0.group().tasks(), read).await
+    }
+
+    async fn read_in_turn(
+        &self,
+        reading: Reading,
+        mut fetched: Option<&mut Reads>,
+    ) -> Result<Page, MapError> {
         let mut renewals = 0..RENEWALS_MAX;
         loop {
             let page = match &reading {

@@ -5,6 +5,7 @@ pub(super) mod draft;
 mod range_snapshot;
 mod scan;
 pub(super) mod source;
+mod turns;
 mod walk;
 
 use std::ops::{Deref, RangeBounds};

@@ -41,7 +41,7 @@ enum Place {
     /// With its floor and its revision.
     Here(LocalKeys, u64, u64),
     Leader(Hold),
-    Ranges(Box<Cut>),
+    Ranges(Arc<Cut>),
 }
 
 /// Runs a read on this thread, or on another if it needs the disk and this one belongs to an executor.
