@@ -27,9 +27,8 @@ fn write_keys(cluster: &Cluster, prefix: &str) {
 fn write_and_save(cluster: &Cluster, prefix: &str) {
     write_keys(cluster, prefix);
     // A read waits for the Commits of an MSET over groups, which follow its reply.
-    cluster
-        .command(&format!("EXISTS {}", repeated(100, |n| format!("{prefix}{n}"))), PATIENCE)
-        .expect("it serves");
+    let exists = format!("EXISTS {}", repeated(100, |n| format!("{prefix}{n}")));
+    assert!(poll::until(Instant::now() + PATIENCE, || cluster.ask(&exists) == Some(Value::Integer(100))));
     in_directory(cluster, 1, &format!("$R snapshot take --wait 1m --target {}", cluster.address(1)));
 }
 
