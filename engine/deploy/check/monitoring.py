@@ -29,9 +29,11 @@ def check(site: Site) -> None:
     folder, members = site.volume("monitoring"), ",".join(f"{node}=127.0.0.1:7{node}01" for node in (1, 2, 3))
     certificate(folder, "localhost")
     for node in (1, 2, 3):
-        own = ["--node", node, "--data", node, "--client", f"127.0.0.1:6{node}01", "--http", f"127.0.0.1:9{node}01"]
+        own = ["--node", node, "--data", node, "--client", f"127.0.0.1:6{node}01", "--http", f"127.0.0.1:9{node}01", "--state-memory-mib", 1]
         start(site.program, "serve", *own, "--shards", 1, "--cluster", members, "--tls-cert", "tls.crt", "--tls-key", "tls.key")
     run(site.program, "status", "--wait", "1m")
+    # The block cache has hits only for saved keys that exceed the state's memory. The backup saves these.
+    run(site.program, "bench", "--reads", 0, "--duration", "3s", "--value", 1000)
     run(site.program, "backup", "--out", folder / "backup")
     start(site.program, "bench", "--rate", 500, "--duration", "10m")
     standard, both = fetch("http://127.0.0.1:9101/metrics/standard"), fetch("http://127.0.0.1:9101/metrics")
