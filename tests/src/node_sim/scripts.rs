@@ -74,10 +74,14 @@ pub fn install_before_a_save_is_recorded(random: Rng, trace: Trace) {
     let (_, had) = script.log(away);
     script.put(leader, "new", "value");
     script.delete(leader, "gone");
-    let node = raft::NodeId(script.world.machines[away].node);
-    script.wait("the end of the connection that has those entries", |script| {
-        script.world.machines[leader].running().is_some_and(|own| !own.directory().nodes.is_reachable(node))
-    });
+    for (machine, peer) in [(leader, away), (away, leader)] {
+        let node = raft::NodeId(script.world.machines[peer].node);
+        script.wait("both ends of the connection that has those entries to close", |script| {
+            script.world.machines[machine]
+                .running()
+                .is_some_and(|own| !own.directory().nodes.is_reachable(node))
+        });
+    }
     script.wait("the leader to compact what the other lacks", |script| {
         script.save(leader);
         script.log(leader).0 > had
