@@ -26,8 +26,8 @@ impl Password {
         if text.len() != 2 * bytes.len() {
             return None;
         }
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = value(&pair[0])? << 4 | value(&pair[1])?;
+        for (byte, [high, low]) in bytes.iter_mut().zip(text.as_chunks().0) {
+            *byte = value(high)? << 4 | value(low)?;
         }
         Some(Password(bytes))
     }

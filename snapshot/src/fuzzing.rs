@@ -35,8 +35,8 @@ pub fn repair(file: &mut [u8]) {
     let table_at = usize::try_from(footer.table_offset).unwrap_or(usize::MAX);
     if table_at <= footer_at {
         let (covered, table) = file.split_at_mut(table_at);
-        for (chunk, place) in covered.chunks(CHUNK_BYTES).zip(table.chunks_exact_mut(4)) {
-            place.copy_from_slice(&crc32fast::hash(chunk).to_le_bytes());
+        for (chunk, place) in covered.chunks(CHUNK_BYTES).zip(table.as_chunks_mut().0) {
+            *place = crc32fast::hash(chunk).to_le_bytes();
         }
         footer.table_checksum = crc32fast::hash(&file[table_at..footer_at]);
     }

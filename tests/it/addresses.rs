@@ -1,8 +1,6 @@
 //! Nodes that move: to other addresses behind the same names, to other ports, one by one and all at once; names that mean nothing
 //! yet; and what a node says of those it waits for.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};

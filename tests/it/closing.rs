@@ -1,7 +1,5 @@
 //! A node that stops, or is alone, closes its clients' connections, and so does one whose subscribers have missed a message.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::borrow::BorrowMut;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

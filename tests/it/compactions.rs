@@ -1,7 +1,5 @@
 //! Compactions in real processes: on another shard's thread through power cuts, and on the files of an earlier release.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Connections belong to the cluster: its settings limit them, and its commands reach them at any node.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use ringraft_tests::steps;
 use testkit::client::{Client, Value};
 use testkit::process::{Cluster, Options};

@@ -1,7 +1,5 @@
 //! Requests at the limits of replies and of memory, on real nodes: refused whole or answered, and no node ends.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::time::{Duration, Instant};
 
 use ringraft_tests::released;

@@ -1,7 +1,5 @@
 //! Commands that take longer than an election timeout and a deadline: the others wait, and no error comes of it.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;

@@ -1,7 +1,5 @@
 //! What was released opens whole in every later build: data directories and backups.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::time::{Duration, Instant};
 
 use net::steps::{Step, StepAction};

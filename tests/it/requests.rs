@@ -106,7 +106,7 @@ fn large_writes_are_slowed_down_and_not_refused() {
 fn a_value_may_be_larger_than_the_whole_log() {
     let args = ["--segment-bytes", "1048576", "--log-bytes-max", "8388608"].map(Into::into).into();
     let mut cluster = started(&Options { args, share: Share::Machine, ..Options::default() });
-    let values = [b'a', b'b', b'c'].map(|byte| vec![byte; 10 << 20]);
+    let values = b"abc".map(|byte| vec![byte; 10 << 20]);
     for (id, value) in cluster.ids().zip(&values) {
         assert_eq!(connect(cluster.address(id)).call(&[b"SET", &value[..1], value]).ok(), Some(ok()));
     }

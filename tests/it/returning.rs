@@ -1,8 +1,6 @@
 //! Nodes that need everything sent to them: a snapshot whose sender or receiver dies midway, and a member that loses its
 //! disk again and again. Real processes, real disks, `kill -9`.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

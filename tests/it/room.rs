@@ -1,7 +1,5 @@
 //! Deleting gives room back: by itself, and also on a disk that is full. Dear commands shorten the log too.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::io::Write;
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Scripts on real nodes: they outlast leaders and restarts, and their time has an end.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::time::{Duration, Instant};
 
 use ringraft_tests::released;

@@ -1,7 +1,5 @@
 //! Every node answers as a Sentinel, and real Sentinel clients find another node when theirs is gone.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::path::Path;

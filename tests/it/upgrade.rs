@@ -1,8 +1,6 @@
 //! Clusters of two releases: updated node by node under load, back again, and for good. Nothing acknowledged is lost, every node serves
 //! in each mixture, and what cannot go back says so.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};

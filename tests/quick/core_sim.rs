@@ -113,7 +113,7 @@ fn a_leader_without_votes_is_seen() {
 fn a_second_leader_of_a_term_is_seen() {
     let judged = verdict(|| {
         let mut world = healthy();
-        let runs = TermRuns::from_slice(&[TermRun { first: Index(2), term: Term(1) }]);
+        let runs = TermRuns::inline([TermRun { first: Index(2), term: Term(1) }]);
         let prev = EntryId::new(Term(1), Index(1));
         let append =
             Body::Append { prev, last: Index(2), runs, entries_bytes: 64, commit: Index(1), round: 0 };

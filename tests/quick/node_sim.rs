@@ -1,7 +1,5 @@
 //! The simulation of whole nodes, looked at itself: some seeds pass, and its tables are true.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

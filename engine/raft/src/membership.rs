@@ -11,7 +11,7 @@ use crate::quorum::{self, Slots, Tally};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
     /// By slot, ascending.
-    nodes: SmallVec<[NodeId; 8]>,
+    nodes: SmallVec<NodeId, 8>,
     /// Incoming and outgoing voters.
     halves: [Slots; 2],
     learners_next: Slots,

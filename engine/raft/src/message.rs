@@ -22,7 +22,7 @@ pub struct TermRun {
 }
 
 /// The terms of consecutive entries. Nearly always one run, which needs no allocation.
-pub type TermRuns = SmallVec<[TermRun; 1]>;
+pub type TermRuns = SmallVec<TermRun, 1>;
 
 /// One message of one group, from one node to another. Who sent it is known from its connection.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

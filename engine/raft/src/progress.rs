@@ -48,7 +48,7 @@ struct Heap {
 /// Appends sent and not acked. Emptied whenever the flow changes, so nothing can leak.
 #[derive(Clone, Debug, Default)]
 struct Inflight {
-    heaps: SmallVec<[Heap; 2]>,
+    heaps: SmallVec<Heap, 2>,
     bytes: u64,
     appends: u32,
 }

@@ -11,7 +11,7 @@ const QUOTA_HEAPS: u64 = 64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quota {
     bytes: u64,
-    heaps: SmallVec<[(Index, u64); 1]>,
+    heaps: SmallVec<(Index, u64), 1>,
 }
 
 impl Quota {

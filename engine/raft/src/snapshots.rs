@@ -46,7 +46,7 @@ impl Raft {
     pub(crate) fn ask_for_snapshots(&mut self) {
         let (now, patience) = (self.now, self.settings.election_timeout_min);
         let State::Leader(leading) = &mut self.state else { return };
-        let mut needed = SmallVec::<[NodeId; 7]>::new();
+        let mut needed = SmallVec::<NodeId, 7>::new();
         for (slot, peer) in leading.peers.iter_mut() {
             let Flow::Snapshot(offer) = &mut peer.flow else { continue };
             let silent = now.saturating_sub(peer.heard) >= patience;

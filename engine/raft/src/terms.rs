@@ -12,7 +12,7 @@ use crate::message::{TermRun, TermRuns};
 pub(crate) struct Terms {
     compacted: EntryId,
     /// Ascending in both; the first begins at `compacted.index + 1` unless the log is empty.
-    runs: SmallVec<[TermRun; 2]>,
+    runs: SmallVec<TermRun, 2>,
     last: Index,
 }
 
@@ -20,7 +20,7 @@ impl Terms {
     /// `None` if the parts do not describe a log.
     pub(crate) fn restore(compacted: EntryId, runs: &[TermRun], last: Index) -> Option<Terms> {
         let fits = last >= compacted.index && runs_describe(compacted, last, runs);
-        fits.then(|| Terms { compacted, runs: SmallVec::from_slice(runs), last })
+        fits.then(|| Terms { compacted, runs: SmallVec::from(runs), last })
     }
 
     pub(crate) fn compacted(&self) -> EntryId {
@@ -124,7 +124,7 @@ impl Terms {
         if let Some(run) = self.runs.last()
             && run.first <= first
         {
-            return TermRuns::from_buf([TermRun { first, term: run.term }]);
+            return TermRuns::inline([TermRun { first, term: run.term }]);
         }
         let from = self.runs.partition_point(|run| run.first <= first) - 1;
         let parts = self.runs[from..].iter().take_while(|run| run.first <= last);

@@ -136,7 +136,7 @@ impl Keyspace for TestKeys {
     }
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
         let keys = self.all(db).filter(move |(_, position, _)| *position >= from);
-        Box::new(keys.map(|(_, position, key)| (*position, KeysAt::from_slice(&[key]))))
+        Box::new(keys.map(|(_, position, key)| (*position, KeysAt::inline([key]))))
     }
     fn random(&self) -> u64 {
         4

@@ -10,7 +10,7 @@ pub(super) struct Word {
     pub(super) end: usize,
 }
 
-pub(super) type Words = SmallVec<[Word; 8]>;
+pub(super) type Words = SmallVec<Word, 8>;
 
 /// A quote that never closes, or closes in the middle of a word.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::inline::{self, Unbalanced};
 use super::{ProtocolError, parse_integer};
 
 /// The arguments of one command, the command's name first. Up to eight of them cost no allocation.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// What bounds a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,7 +193,7 @@ struct Progress {
     missing: u32,
     /// The length of the argument at `at`, once its own line is read.
     bulk_bytes: Option<u32>,
-    spans: SmallVec<[Span; 8]>,
+    spans: SmallVec<Span, 8>,
     /// The command is too large: what is left of it is thrown away.
     skip: Option<Skip>,
 }

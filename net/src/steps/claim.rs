@@ -45,7 +45,7 @@ pub struct Claim {
     /// It covers all keys, and the state that belongs to no key.
     pub is_whole: bool,
     /// The numbers of keys.
-    pub numbers: SmallVec<[u64; 4]>,
+    pub numbers: SmallVec<u64, 4>,
     /// The ranges of keys.
     pub spans: Vec<Span>,
 }
@@ -72,7 +72,7 @@ impl Claim {
     #[inline]
     pub fn append(&mut self, other: &Claim) {
         self.is_whole |= other.is_whole;
-        self.numbers.extend_from_slice(&other.numbers);
+        self.numbers.extend_from_slice_copy(&other.numbers);
         self.spans.extend_from_slice(&other.spans);
     }
 

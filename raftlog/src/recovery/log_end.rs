@@ -391,7 +391,8 @@ impl<F: File> Survey<F> {
         let Some(at) = batch.records.iter().position(|record| is_table(record.kind)) else {
             return Ok(Vec::new());
         };
-        let rows = batch.body(at).chunks_exact(size_of::<SegmentRow>()).map(bytemuck::pod_read_unaligned);
+        let rows = batch.body(at).as_chunks::<{ size_of::<SegmentRow>() }>().0.iter();
+        let rows = rows.map(|row| bytemuck::pod_read_unaligned(row));
         let rows: Vec<SegmentRow> = rows.take_while(|row: &SegmentRow| row.segment_seq > 0).collect();
         let ascend = rows.is_sorted_by(|row, next| row.segment_seq < next.segment_seq);
         if batch.is_damaged(at) || !ascend {

@@ -109,7 +109,7 @@ impl<'a> Block<'a> {
     /// Proves what lookups count on: that the directory names each item, and its hash.
     pub(crate) fn check_directory(&self) -> Result<(), Damage> {
         let mut items = self.items();
-        let offsets = self.offsets.chunks_exact(2).map(|offset| read_pod::<u16>(offset).expect("two bytes"));
+        let offsets = self.offsets.as_chunks().0.iter().copied().map(u16::from_le_bytes);
         for (offset, known) in offsets.zip(self.tags) {
             let at = items.offset;
             let begins = at == self.payload_offset + u64::from(offset);

@@ -50,9 +50,8 @@ pub(crate) fn add_filter(filtering: Filtering, hashes: &[u64], out: &mut Vec<u8>
     out.resize(start + count * FILTER_BLOCK_BYTES, 0);
     for hash in hashes {
         let at = start + place(*hash, count) * FILTER_BLOCK_BYTES;
-        for (word, mask) in out[at..at + FILTER_BLOCK_BYTES].chunks_exact_mut(4).zip(masks(*hash)) {
-            let bits = u32::from_le_bytes(word.try_into().expect("four bytes")) | mask;
-            word.copy_from_slice(&bits.to_le_bytes());
+        for (word, mask) in out[at..at + FILTER_BLOCK_BYTES].as_chunks_mut().0.iter_mut().zip(masks(*hash)) {
+            *word = (u32::from_le_bytes(*word) | mask).to_le_bytes();
         }
     }
 }

@@ -11,12 +11,10 @@ const FACTOR: u64 = 0xb7e1_5162_8aed_2a6b;
 /// finds many of one hash makes lookups of them slower, not wrong.
 pub(crate) fn key_hash(key: &[u8]) -> u64 {
     let mut hash = SEED ^ key.len() as u64;
-    let mut words = key.chunks_exact(8);
-    for word in &mut words {
-        let word = u64::from_le_bytes(word.try_into().expect("eight bytes"));
-        hash = fold(hash ^ word);
+    let (words, rest) = key.as_chunks();
+    for word in words {
+        hash = fold(hash ^ u64::from_le_bytes(*word));
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         let mut word = [0; 8];
         word[..rest.len()].copy_from_slice(rest);

@@ -184,7 +184,7 @@ impl Manifest {
         let group = GroupId(header.group);
         let id = EntryId { term: Term(header.term), index: Index(header.index) };
         let mut references: Vec<Run> = Vec::new();
-        for (number, bytes) in bytes[HEADER_BYTES..runs_end].chunks_exact(RUN_BYTES).enumerate() {
+        for (number, bytes) in bytes[HEADER_BYTES..runs_end].as_chunks::<RUN_BYTES>().0.iter().enumerate() {
             let at = HEADER_BYTES + number * RUN_BYTES;
             let run: SortedFile = bytemuck::pod_read_unaligned(bytes);
             let run_id = EntryId { term: Term(run.term), index: Index(run.index) };

@@ -110,7 +110,7 @@ impl Version {
         for first in (0..upper).step_by(RUNS_AT_ONCE) {
             // The filters of several runs are found before any is read, so that the processor waits for their memory only once.
             let files = (first..upper.min(first + RUNS_AT_ONCE)).map(|run| self.file_of(run, key));
-            let mut filters = SmallVec::<[_; RUNS_AT_ONCE]>::from_iter(files.map(|open| (open, None)));
+            let mut filters = SmallVec::<_, RUNS_AT_ONCE>::from_iter(files.map(|open| (open, None)));
             filters.iter_mut().for_each(|(open, filter)| *filter = open.file.filter_of_key(key, hash));
             filters.retain(|(_, filter)| filter.is_none_or(|filter| filter.may_hold(hash)));
             for (open, _) in filters {

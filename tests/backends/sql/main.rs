@@ -6,6 +6,8 @@ mod storage;
 
 use embed::{Engine, GroupId, Map};
 use gluesql_core::prelude::Glue;
+// Only the suites use these two. They are no dev-dependencies, since those cannot be optional.
+use {gluesql_test_suite as _, kvdb_shared_tests as _};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [_, node, dir, peers, client] = &Vec::from_iter(std::env::args())[..] else {

@@ -1,7 +1,5 @@
 //! The suites run on a `Database`, and through a client: of three processes whose leaders are killed, and of a map whose ranges change.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-
 mod gluesql;
 mod kills;
 mod kvdb;

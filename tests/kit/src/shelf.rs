@@ -1,7 +1,5 @@
 //! Sorted files for the tests of machines, on a simulated disk.
 
-#![expect(clippy::unwrap_used, reason = "the simulated disk has no faults here")]
-
 use std::path::Path;
 
 use raft::{EntryId, GroupId, Index, Term};

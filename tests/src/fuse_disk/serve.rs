@@ -69,7 +69,7 @@ impl Filesystem for OneFile {
         reply.attr(&FOREVER, &self.attributes(inode));
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         // Without a cache of the kernel: what the loop device has written is here, and not on its way.
         reply.opened(FileHandle(self.disk.life()), FopenFlags::FOPEN_DIRECT_IO);
     }

@@ -64,8 +64,12 @@ fn value(client: &mut Client, key: &str, kind: &str) -> Result<Json, String> {
         "set" => sorted(&ask(client, &["SMEMBERS", key])?).into(),
         "zset" => {
             let reply = ask(client, &["ZRANGE", key, "0", "-1", "WITHSCORES"])?;
-            let (members, scores): (Vec<Json>, Vec<Json>) =
-                items(&reply).chunks_exact(2).map(|pair| (pair[0].clone(), score(text(&pair[1])))).unzip();
+            let (members, scores): (Vec<Json>, Vec<Json>) = items(&reply)
+                .as_chunks()
+                .0
+                .iter()
+                .map(|[member, number]| (member.clone(), score(text(number))))
+                .unzip();
             json!([members, scores])
         }
         "stream" => json!([ask(client, &["XRANGE", key, "-", "+"])?, consumer_groups(client, key)?]),
@@ -101,7 +105,7 @@ fn timed_fields(client: &mut Client, key: &str) -> Result<Json, String> {
 
 /// A reply of names and values in turn, as an object.
 fn fields(reply: &Json) -> Json {
-    items(reply).chunks_exact(2).map(|pair| (text(&pair[0]), pair[1].clone())).collect()
+    items(reply).as_chunks().0.iter().map(|[name, value]| (text(name), value.clone())).collect()
 }
 
 /// A score as the archive's file gives it. It passes the same JSON parser, which may round the last digit.

@@ -165,7 +165,7 @@ impl Changes {
 fn set_each(db: u64, pairs: &[&[u8]], options: &[&[u8]], target: &mut Sink<'_, '_>) -> Result<(), Failure> {
     let options =
         options.iter().filter(|word| !word.eq_ignore_ascii_case(b"nx") && !word.eq_ignore_ascii_case(b"xx"));
-    pairs.chunks_exact(2).try_for_each(|pair| {
+    pairs.as_chunks::<2>().0.iter().try_for_each(|pair| {
         let command: Vec<&[u8]> =
             [b"SET", pair[0], pair[1]].into_iter().chain(options.clone().copied()).collect();
         target.add(db, pair[0], &command)

@@ -79,8 +79,9 @@ impl Source {
                 continue;
             }
             let words = words(line);
-            let value =
-                |key: &str| words.chunks_exact(2).find(|pair| pair[0] == key).map(|pair| pair[1].as_str());
+            let value = |key: &str| {
+                words.as_chunks().0.iter().find(|[name, _]| name == key).map(|[_, value]| value.as_str())
+            };
             let file =
                 value("file").filter(|name| !name.contains('/')).map(|name| folder(manifest).join(name));
             match (file, value("type")) {

@@ -56,7 +56,7 @@ impl<'b> Written<'b> {
     pub fn decode_all(mut bytes: &'b [u8]) -> impl Iterator<Item = Written<'b>> {
         std::iter::from_fn(move || {
             let ([kind], first) = (take(&mut bytes)?, take_sized(&mut bytes)?);
-            let second = Some(take_sized(&mut bytes)?).filter(|_| kind % 2 == 1);
+            let second = (kind % 2 == 1).then_some(take_sized(&mut bytes)?);
             Some(if kind < 2 { Written::Key(first, second) } else { Written::Cleared(first, second) })
         })
     }

@@ -78,7 +78,7 @@ impl Format {
     pub fn encode<T: Serialize + ?Sized>(self, value: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         match self {
             Format::Named => value.serialize(encoder::Encoder { out, depth: 0 }),
-            Format::Postcard => postcard::to_io(value, out).map(drop).map_err(FormatError::new),
+            Format::Postcard => postcard::to_extend(value, out).map_err(FormatError::new),
         }
     }
 

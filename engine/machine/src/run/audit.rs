@@ -73,11 +73,11 @@ impl Audit {
     pub(super) fn compare(&mut self, hashes: &[u8], unix_ms: u64) {
         let Some((first, hashes)) = hashes.split_first_chunk() else { return };
         self.since_ms = unix_ms;
-        for (number, theirs) in (u64::from_le_bytes(*first)..u64::MAX).zip(hashes.chunks_exact(4)) {
+        for (number, theirs) in (u64::from_le_bytes(*first)..u64::MAX).zip(hashes.as_chunks::<4>().0) {
             while self.checked() < number && self.unchecked.pop_front().is_some() {}
             if self.checked() == number
                 && let Some((index, own)) = self.unchecked.pop_front()
-                && own.to_le_bytes() != theirs
+                && own.to_le_bytes() != *theirs
             {
                 (self.differs_at, self.unchecked) = (Some(index), VecDeque::new());
             }

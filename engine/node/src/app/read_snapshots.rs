@@ -231,7 +231,7 @@ impl ReadSnapshots {
         let Callers { offered, keepers, .. } = &mut *callers;
         offered.retain(|other| other.revision != revision);
         let kept = if *keepers > 0 && self.is_demanded() { KEPT_OFFERS_MAX } else { 0 };
-        let _older = SmallVec::<[_; 1]>::from_iter(offered.drain(..offered.len().saturating_sub(kept)));
+        let _older = SmallVec::<_, 1>::from_iter(offered.drain(..offered.len().saturating_sub(kept)));
         offered.extend(self.is_demanded().then(|| Arc::clone(&snapshot)));
         drop(callers);
         served.into_iter().for_each(|(.., caller)| caller.complete((revision, snapshot.clone())));

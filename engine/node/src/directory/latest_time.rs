@@ -19,8 +19,7 @@ impl LatestTime {
         let bounded = |ms: u64| if ms.wrapping_sub(agreed_ms) <= ERROR_MS_MAX { ms } else { agreed_ms };
         let joined = |known_ms| bounded(known_ms).max(bounded(heard_ms));
         let changed = |known_ms| Some(joined(known_ms)).filter(|ms| *ms != known_ms);
-        let (Ok(known_ms) | Err(known_ms)) =
-            self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
+        let (Ok(known_ms) | Err(known_ms)) = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, changed);
         joined(known_ms)
     }
 }

@@ -263,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::big_endian_bytes, reason = "keys sort as their numbers do")]
     fn rising_keys_split_for_ever() {
         let table = &mut Table::founded(1);
         assert_eq!(change(table, &split(b"a")), Err(Verdict::Outdated));

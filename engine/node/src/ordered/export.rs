@@ -283,6 +283,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::big_endian_bytes, reason = "keys sort as their numbers do")]
     fn notes_that_gather_beside_the_walk_are_no_loss_while_that_goes_on() {
         let (mut export, mut world) = (Export { unsent: vec![Span::ALL], ..walked() }, World::new());
         world.apply(&[Change::Put(b"key".into(), Vec::new())]);

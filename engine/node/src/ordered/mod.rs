@@ -361,10 +361,10 @@ impl<M: Machine> App for Ordered<M> {
             Ahead::Read(query) => _ = self.runner.query(self.keys(), query, self.versions(), &mut Vec::new()),
             Ahead::Caches(requests) if M::IS_DATED && store.memtable_bytes() >= CACHED_BYTES => {
                 let prefix = M::WATCHED.unwrap_or_default();
-                let mut stored = SmallVec::<[u8; 64]>::from_slice(prefix);
+                let mut stored = SmallVec::<u8, 64>::from(prefix);
                 let spots = requests.filter_map(request::first_key::<M>).map(|key| {
                     stored.truncate(prefix.len());
-                    stored.extend_from_slice(key);
+                    stored.extend_from_slice_copy(key);
                     store.spot(&stored)
                 });
                 store.touch(spots.collect());

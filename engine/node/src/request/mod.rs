@@ -317,7 +317,7 @@ pub fn encoded(body: &dyn Encode) -> Vec<u8> {
 pub type Offer<'a> = (&'a RequestHead, &'a dyn Encode);
 
 /// The requests of one turn, or of one frame.
-pub(crate) type Offers<'a> = SmallVec<[Offer<'a>; 32]>;
+pub(crate) type Offers<'a> = SmallVec<Offer<'a>, 32>;
 
 /// Makes offers from pairs of a head and a body.
 pub fn offers<B: Encode>(requests: &[(RequestHead, B)]) -> Offers<'_> {

@@ -111,7 +111,7 @@ impl<D: Disk> Shard<D> {
                 Owner::Asker(to) => self.end_question(to, answered.outcome, &answered.bytes),
             }
         }
-        let mut requests = SmallVec::<[_; 32]>::with_capacity(frame.calls().len());
+        let mut requests = SmallVec::<_, 32>::with_capacity(frame.calls().len());
         for (call, range) in frame.calls() {
             let (head, bytes) = (RequestHead::forwarded(call, peer, now), &tail[range]);
             match call.kind {

@@ -93,7 +93,7 @@ pub(crate) fn timeout(dialect: Dialect, arg: &[u8]) -> Result<Option<Duration>, 
     let timeout = Duration::try_from_secs_f64(seconds)
         .ok()
         .filter(|timeout| i64::try_from(timeout.as_millis()).is_ok());
-    Ok(Some(timeout.ok_or("ERR timeout is out of range")?).filter(|_| seconds > 0.0))
+    Ok((seconds > 0.0).then_some(timeout.ok_or("ERR timeout is out of range")?))
 }
 
 /// A timeout in milliseconds.

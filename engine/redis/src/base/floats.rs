@@ -6,7 +6,7 @@ use net::resp::{INTEGER_BYTES_MAX, format_integer};
 use smallvec::SmallVec;
 
 /// The text of one number.
-pub(crate) type Digits = SmallVec<[u8; 32]>;
+pub(crate) type Digits = SmallVec<u8, 32>;
 
 /// Whole numbers up to this size, 2^62, are written with all of their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
@@ -18,11 +18,11 @@ pub(crate) fn shortest(number: f64) -> Digits {
         let mut rest = &mut space[..];
         rest.write_fmt(form).expect("no form below has more than 25 bytes");
         let len = 32 - rest.len();
-        Digits::from_buf_and_len(space, len)
+        Digits::inline_with_length(space, len)
     };
     if number.fract() == 0.0 && number.abs() <= WHOLE_MAX && number.to_bits() != (-0.0_f64).to_bits() {
         #[expect(clippy::cast_possible_truncation, reason = "it is a whole number")]
-        return Digits::from_slice(format_integer(number as i64, &mut [0; INTEGER_BYTES_MAX]));
+        return Digits::from(format_integer(number as i64, &mut [0; INTEGER_BYTES_MAX]));
     }
     let mut scientific = text(format_args!("{number:e}"));
     let Some(at) = memchr::memchr(b'e', &scientific) else {
@@ -43,18 +43,18 @@ pub(crate) fn shortest(number: f64) -> Digits {
 
 /// The text of a number whose point stands behind `whole` of its digits.
 fn without_exponent(is_negative: bool, digits: &[u8], whole: i64) -> Digits {
-    let mut text = Digits::from_slice(if is_negative { b"-" } else { b"" });
+    let mut text = Digits::from(if is_negative { &b"-"[..] } else { b"" });
     let places = usize::try_from(whole.unsigned_abs()).expect("at most 24");
     match digits.split_at_checked(places) {
         _ if whole <= 0 => {
-            text.extend_from_slice(&b"0.000000"[..2 + places]);
-            text.extend_from_slice(digits);
+            text.extend_from_slice_copy(&b"0.000000"[..2 + places]);
+            text.extend_from_slice_copy(digits);
         }
         Some((before, behind @ [_, ..])) => {
-            [before, b".", behind].iter().for_each(|part| text.extend_from_slice(part))
+            [before, b".", behind].iter().for_each(|part| text.extend_from_slice_copy(part))
         }
         _ => {
-            text.extend_from_slice(digits);
+            text.extend_from_slice_copy(digits);
             text.resize(text.len() + places - digits.len(), b'0');
         }
     }

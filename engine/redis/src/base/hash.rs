@@ -112,9 +112,9 @@ impl Position {
     }
 
     /// Bytes that compare as all places do: six in space 0, and eight elsewhere.
-    pub fn to_saved(self) -> SmallVec<[u8; 8]> {
+    pub fn to_saved(self) -> SmallVec<u8, 8> {
         let (bytes, len) = self.to_saved_start();
-        SmallVec::from_slice(&bytes[..len])
+        SmallVec::from(&bytes[..len])
     }
 
     /// The first of the eight are the bytes that compare as all places do, as many as the number says.
@@ -153,15 +153,14 @@ pub fn sip13(bytes: &[u8]) -> u64 {
     // The constants of the algorithm: "somepseudorandomlygeneratedbytes".
     let mut v =
         [0x736f_6d65_7073_6575_u64, 0x646f_7261_6e64_6f6d, 0x6c79_6765_6e65_7261, 0x7465_6462_7974_6573];
-    let mut words = bytes.chunks_exact(8);
-    for word in &mut words {
-        let word = u64::from_le_bytes(word.try_into().expect("a chunk has 8 bytes"));
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        let word = u64::from_le_bytes(*word);
         v[3] ^= word;
         round(&mut v);
         v[0] ^= word;
     }
-    let last = words.remainder().iter().rfold(0, |last, byte| last << 8 | u64::from(*byte))
-        | (bytes.len() as u64) << 56;
+    let last = rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)) | (bytes.len() as u64) << 56;
     v[3] ^= last;
     round(&mut v);
     v[0] ^= last;

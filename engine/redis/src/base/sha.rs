@@ -9,8 +9,9 @@ pub(crate) type Sha = [u8; 40];
 pub(crate) fn sha_of(text: &[u8]) -> Sha {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut sha = [0; 40];
-    for (two, byte) in sha.chunks_exact_mut(2).zip(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref()) {
-        two.copy_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+    for (two, byte) in sha.as_chunks_mut().0.iter_mut().zip(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref())
+    {
+        *two = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
     }
     sha
 }

@@ -30,7 +30,7 @@ pub(super) const ROWS: &[Row] = &[
         .touches(Touches::AnyKey(option_with_keys))
         .work(169, Unknown, |job| sort(job, true)),
     on_key("sort_ro", -2, "readonly movablekeys", "RO access; RO access")
-        .on(Keys::ONE.found_by(|_| Places::from_slice(&[1]), &[Movable::Unknown]))
+        .on(Keys::ONE.found_by(|_| Places::inline([1]), &[Movable::Unknown]))
         .family("generic", CATEGORIES)
         .since("7.0.0", "Sorts a list, set or sorted set")
         .touches(Touches::AnyKey(option_with_keys))

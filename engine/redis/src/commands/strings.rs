@@ -340,7 +340,7 @@ fn pairs<'j>(job: &Job<'j>) -> Result<impl Iterator<Item = (&'j [u8], &'j [u8])>
             job.string(at)?
         };
     }
-    Ok(args[1..].chunks_exact(2).map(|pair| (pair[0], pair[1])))
+    Ok(args[1..].as_chunks().0.iter().map(|&[key, value]| (key, value)))
 }
 
 fn mset(job: &mut Job<'_>) -> Result<(), Stop> {

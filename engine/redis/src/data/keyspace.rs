@@ -168,7 +168,7 @@ pub trait Parts {
 }
 
 /// The keys at one position, sorted: nearly always one.
-pub type KeysAt<'k> = SmallVec<[&'k [u8]; 1]>;
+pub type KeysAt<'k> = SmallVec<&'k [u8], 1>;
 
 /// The keys that a walk is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -147,7 +147,7 @@ impl<'a> Call<'a> {
     }
 
     /// The name, left empty, and the arguments.
-    pub(crate) fn words(&self) -> SmallVec<[&'a [u8]; 8]> {
+    pub(crate) fn words(&self) -> SmallVec<&'a [u8], 8> {
         std::iter::once(&b""[..]).chain(self.args.iter()).collect()
     }
 
@@ -348,7 +348,7 @@ pub struct List<'a>(Items<'a>);
 #[derive(Clone, Debug)]
 enum Items<'a> {
     Slice(&'a [&'a [u8]]),
-    Picked(&'a [&'a [u8]], SmallVec<[u32; 4]>),
+    Picked(&'a [&'a [u8]], SmallVec<u32, 4>),
     Encoded(&'a [u8], usize),
 }
 
@@ -362,7 +362,7 @@ impl<'a> List<'a> {
     ///
     /// # Panics
     /// If there is no such argument.
-    pub fn picked(args: &'a [&'a [u8]], picked: SmallVec<[u32; 4]>) -> Self {
+    pub fn picked(args: &'a [&'a [u8]], picked: SmallVec<u32, 4>) -> Self {
         assert!(picked.iter().all(|&at| (at as usize) < args.len()), "picked arguments exist");
         Self(Items::Picked(args, picked))
     }

@@ -151,7 +151,7 @@ impl CallStatistics {
             self.count_code(pack.next().filter(|code| code.len() <= ERROR_CODE_BYTES_MAX)?, count(pack)?);
         }
         while !pack.0.is_empty() {
-            let words: SmallVec<[&[u8]; 2]> = pack.next()?.splitn(2, |byte| *byte == b'|').collect();
+            let words: SmallVec<&[u8], 2> = pack.next()?.splitn(2, |byte| *byte == b'|').collect();
             let name = Registry::named(&words)?.full_name;
             for ending in [Ending::Done, Ending::Rejected, Ending::Failed] {
                 add_calls(name, count(pack)?, ending);

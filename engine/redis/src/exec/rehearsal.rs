@@ -95,7 +95,7 @@ struct Database<'k> {
     removed: usize,
 }
 
-type Key = SmallVec<[u8; 32]>;
+type Key = SmallVec<u8, 32>;
 
 struct Kept<'k> {
     kind: Type,
@@ -268,12 +268,12 @@ impl<'k> Rehearsal<'k> {
         database.added += usize::from(is_there && !was_there);
         database.removed += usize::from(was_there && !is_there);
         let new_bytes = bytes(&value);
-        match database.changed.insert(Key::from_slice(key), value) {
+        match database.changed.insert(Key::from(key), value) {
             Some(old) => self.taken_bytes += new_bytes.saturating_sub(bytes(&old)),
             None => {
                 self.taken_bytes += KEY_BYTES + key.len() as u64 + new_bytes;
                 if let Some(order) = database.order.get_mut() {
-                    order.entry(Position::of(key)).or_default().push(Key::from_slice(key));
+                    order.entry(Position::of(key)).or_default().push(Key::from(key));
                 }
             }
         }
@@ -497,7 +497,7 @@ impl Keyspace for Rehearsal<'_> {
     fn notify(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
         if self.wanted_events.wants(class) {
             self.taken_bytes += PART_BYTES + key.len() as u64;
-            self.events.push((event, db, Key::from_slice(key)));
+            self.events.push((event, db, Key::from(key)));
         }
     }
 

@@ -188,7 +188,7 @@ pub(crate) fn key_too_long() -> Stop {
 }
 
 /// The name and the arguments of a call.
-pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// Checks the arguments of a call, and returns the error's words. `args` begins with the name.
 pub(crate) fn check(

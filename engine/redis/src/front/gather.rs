@@ -8,7 +8,7 @@ use crate::base::proto::{self, LongReply, Span};
 use net::resp::{Proto, reply};
 
 /// Which arguments go to a group.
-pub(crate) type Picked = smallvec::SmallVec<[u32; 4]>;
+pub(crate) type Picked = smallvec::SmallVec<u32, 4>;
 
 /// What stands in the reply of EXEC: what this node answered, or (`None`) the next answer of the group.
 pub(crate) type Answered = Vec<Option<Vec<u8>>>;
@@ -439,7 +439,6 @@ fn random_key<'r>(replies: &[&'r [u8]], seed: u64) -> Option<Option<&'r [u8]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use smallvec::smallvec;
 
     fn gathered(mut gather: Gather, replies: &[&[u8]]) -> Vec<u8> {
         for (part, reply) in replies.iter().enumerate().rev() {
@@ -464,9 +463,9 @@ mod tests {
     fn parts_become_one_reply() {
         assert_eq!(gathered(Gather::sum(3), &[b":1\r\n", b":0\r\n", b":41\r\n"]), b":42\r\n");
         assert_eq!(gathered(Gather::ok(2), &[b"+OK\r\n", b"+OK\r\n"]), b"+OK\r\n");
-        let values = Gather::values(vec![smallvec![1, 4], smallvec![2, 3]]);
+        let values = Gather::values(vec![[1, 4].into(), [2, 3].into()]);
         let parts: [&[u8]; 2] = [b"*2\r\n$1\r\na\r\n$-1\r\n", b"*2\r\n$2\r\n\r\n\r\n$0\r\n\r\n"];
-        let mut counted = Gather::values(vec![smallvec![1, 4], smallvec![2, 3]]);
+        let mut counted = Gather::values(vec![[1, 4].into(), [2, 3].into()]);
         let _all = parts.iter().enumerate().filter(|(part, reply)| counted.add(*part, reply)).count();
         assert_eq!(counted.lookups(), (3, 1));
         assert_eq!(gathered(values, &parts), b"*4\r\n$1\r\na\r\n$2\r\n\r\n\r\n$0\r\n\r\n_\r\n");
@@ -490,8 +489,8 @@ mod tests {
         check(|| Gather::transaction(vec![None, Some(b":1\r\n".to_vec()), None], 1), &[two]);
         check(|| Gather::concat(3), &[one, b"*0\r\n", one]);
         check(|| Gather::concat(2), &[one, b"-ERR no\r\n"]);
-        check(|| Gather::values(vec![smallvec![1, 2]]), &[two]);
-        check(|| Gather::values(vec![smallvec![1, 3], smallvec![2]]), &[two, one]);
+        check(|| Gather::values(vec![[1, 2].into()]), &[two]);
+        check(|| Gather::values(vec![[1, 3].into(), [2].into()]), &[two, one]);
         check(|| Gather::transaction([None, None].into_iter().collect(), 1), &[two]);
         check(|| Gather::transaction([Some(b"_\r\n".to_vec()), None].into_iter().collect(), 1), &[one]);
     }
@@ -531,8 +530,8 @@ mod tests {
         let wrong: [(Gather, &[u8]); 6] = [
             (Gather::sum(1), b"+OK\r\n"),
             (Gather::ok(1), b":1\r\n"),
-            (Gather::values(vec![smallvec![1]]), b"*2\r\n:1\r\n:2\r\n"),
-            (Gather::values(vec![smallvec![1, 2]]), b"*2\r\n:1\r\n"),
+            (Gather::values(vec![[1].into()]), b"*2\r\n:1\r\n:2\r\n"),
+            (Gather::values(vec![[1, 2].into()]), b"*2\r\n:1\r\n"),
             (Gather::concat(1), b"$-1\r\n"),
             (Gather::random_key(1, 0), b"*2\r\n$1\r\na\r\n:1\r\n"),
         ];

@@ -33,11 +33,11 @@ impl Transaction {
 }
 
 /// The slots of a watch's keys, ascending and each once.
-pub type WatchedSlots = SmallVec<[u16; 8]>;
+pub type WatchedSlots = SmallVec<u16, 8>;
 
 /// The groups that own some ascending slots, each once.
-pub(crate) fn owners(slots: &[u16], ranges: &Ranges) -> SmallVec<[GroupId; 4]> {
-    let mut groups: SmallVec<_> = slots.iter().map(|slot| ranges.group(*slot)).collect();
+pub(crate) fn owners(slots: &[u16], ranges: &Ranges) -> SmallVec<GroupId, 4> {
+    let mut groups: SmallVec<_, _> = slots.iter().map(|slot| ranges.group(*slot)).collect();
     groups.dedup();
     groups
 }

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 /// Places among the arguments.
-pub type Places = SmallVec<[usize; 2]>;
+pub type Places = SmallVec<usize, 2>;
 
 /// Finds keys in any arguments, however few or wrong.
 type Finder = fn(&[&[u8]]) -> Places;

@@ -676,7 +676,7 @@ impl Kv {
             return;
         }
         let (mut recent, mut on_fields) =
-            (self.recent_keys.borrow_mut(), SmallVec::<[_; PREFETCHED_MAX]>::new());
+            (self.recent_keys.borrow_mut(), SmallVec::<_, PREFETCHED_MAX>::new());
         recent.clear();
         for request in requests {
             let Some(first) = redis::codec::first_key(request) else { continue };

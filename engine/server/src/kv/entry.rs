@@ -30,10 +30,10 @@ pub struct Entry {
 }
 
 /// A key of the map, in most cases without an allocation.
-pub(super) type MapKey = SmallVec<[u8; 64]>;
+pub(super) type MapKey = SmallVec<u8, 64>;
 
 /// The bytes in front of a saved value: its type, flags and deadline.
-pub(super) type Head = SmallVec<[u8; 10]>;
+pub(super) type Head = SmallVec<u8, 10>;
 
 /// How many bytes the head of an entry takes.
 pub(super) fn head_bytes(expires: Option<NonZeroU64>) -> usize {
@@ -48,7 +48,7 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
     out[..place.len()].copy_from_slice(&place);
     if let Some(rest) = out.get_mut(at..len) {
         rest.copy_from_slice(key);
-        return MapKey::from_buf_and_len(out, len);
+        return MapKey::inline_with_length(out, len);
     }
     let mut long = Vec::with_capacity(len);
     long.extend_from_slice(&place[..at]);
@@ -61,7 +61,7 @@ pub(super) fn map_key(position: Position, key: &[u8]) -> MapKey {
 pub(super) fn head(kind: Type, expires: Option<NonZeroU64>) -> Head {
     let mut head = [kind as u8, u8::from(expires.is_some()), 0, 0, 0, 0, 0, 0, 0, 0];
     head[2..].copy_from_slice(&expires.map_or(0, NonZeroU64::get).to_le_bytes());
-    Head::from_buf_and_len(head, head_bytes(expires))
+    Head::inline_with_length(head, head_bytes(expires))
 }
 
 /// Saved flag: eight bytes of expiry follow the flags.

@@ -71,7 +71,7 @@ impl Lender for Kv {
 
     fn answer(&self, query: &[u8], time_ms: u64, out: &mut Vec<u8>) {
         if Step::decode(query).is_none() {
-            let mut query = SmallVec::<[u8; 128]>::from_slice(query);
+            let mut query = SmallVec::<u8, 128>::from(query);
             redis::codec::stamp(&mut query, time_ms);
             App::query(self, &query, true, out);
         }

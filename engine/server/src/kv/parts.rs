@@ -38,7 +38,7 @@ const FREED_MAX: usize = 256;
 /// A store of this size stays in the processor's caches.
 const CACHED_BYTES: u64 = 1 << 20;
 
-type PartKey = SmallVec<[u8; 24]>;
+type PartKey = SmallVec<u8, 24>;
 
 /// The id is short, so that the first eight bytes tell the parts of a value apart: the store searches by those.
 #[expect(clippy::big_endian_bytes, reason = "keys are compared as bytes")]
@@ -48,12 +48,12 @@ fn part_key(id: u64, number: u64) -> PartKey {
     let (mut key, both) = ([0; 24], (u128::from(id) << 64 | u128::from(number)) << (8 * zeros));
     key[..16].copy_from_slice(&(u128::from(PARTS + 8 - zeros) << 120 | both >> 8).to_be_bytes());
     key[16] = both.to_le_bytes()[0];
-    PartKey::from_buf_and_len(key, usize::from(17 - zeros))
+    PartKey::inline_with_length(key, usize::from(17 - zeros))
 }
 
 fn owner_key(map_key: &[u8]) -> super::entry::MapKey {
-    let mut key = SmallVec::from_slice(&[OWNERS]);
-    key.extend_from_slice(map_key);
+    let mut key = SmallVec::inline([OWNERS]);
+    key.extend_from_slice_copy(map_key);
     key
 }
 
@@ -202,7 +202,7 @@ impl Kv {
             return self.store.delete(&owner_key(map_key));
         }
         let numbers = after.field_deadline.map(u64::from).into_iter().chain([after.id]);
-        let bytes: SmallVec<[u8; 16]> = numbers.flat_map(u64::to_le_bytes).collect();
+        let bytes: SmallVec<u8, 16> = numbers.flat_map(u64::to_le_bytes).collect();
         self.store.put(&owner_key(map_key), (PART_HEAD, &bytes), |_| ());
     }
 

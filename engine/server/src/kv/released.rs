@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeFrom;
 
-use smallvec::SmallVec;
+use smallvec_1::SmallVec;
 
 use super::entry::Kind;
 use super::hash::Position;

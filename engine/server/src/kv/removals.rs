@@ -72,7 +72,7 @@ pub(crate) fn only_removes(command: &Command<'_>) -> bool {
 }
 
 fn adds_nothing(call: &Call<'_>) -> bool {
-    let args: SmallVec<[&[u8]; 2]> = std::iter::once(&b""[..]).chain(call.args.iter().take(1)).collect();
+    let args: SmallVec<&[u8], 2> = std::iter::once(&b""[..]).chain(call.args.iter().take(1)).collect();
     by_number(call.number).is_some_and(|row| !row.called(&args).has(Flag::DenyOom))
 }
 

@@ -221,8 +221,7 @@ impl KvShare {
                         stops[partition].or_else(|| put_reply(&mut output.replies, run).err())
                     {
                         runtime::mark!("round.partition_stopped");
-                        stops[partition] =
-                            Some(reason).filter(|_| !runtime::mutant!("round.goes_on_after_stop"));
+                        stops[partition] = (!runtime::mutant!("round.goes_on_after_stop")).then_some(reason);
                         output.left.push_back((
                             number,
                             Left::new(bytes, piece, output.replies.len()),

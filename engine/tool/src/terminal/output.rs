@@ -22,7 +22,7 @@ pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
 /// A table in the style all commands share.
 pub fn table(header: &[&str]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::UTF8_BORDERS_ONLY).set_header(header);
+    table.load_style(comfy_table::presets::UTF8_BORDERS_ONLY).set_header(header);
     table
 }
 

@@ -24,7 +24,7 @@ enum State<'t> {
     /// No other partition has keys for the walk.
     Alone(Range<'t>),
     /// No other partition has keys that begin with `stretch`.
-    InStretch { items: Range<'t>, stretch: SmallVec<[u8; 24]>, table: &'t Memtable },
+    InStretch { items: Range<'t>, stretch: SmallVec<u8, 24>, table: &'t Memtable },
     /// The next item and the further ones of each partition, and their order.
     Merging(Vec<(&'t Item, Range<'t>)>, BinaryHeap<(Rank<'t>, usize)>),
 }
@@ -79,7 +79,7 @@ impl Memtable {
                 let items = of(usize::from(*byte) % PARTITIONS);
                 match key_of(last).is_some_and(|last| last.starts_with(stretch)) {
                     true => State::Alone(items),
-                    false => State::InStretch { items, stretch: SmallVec::from_slice(stretch), table: self },
+                    false => State::InStretch { items, stretch: SmallVec::from(stretch), table: self },
                 }
             }
         };
@@ -99,7 +99,7 @@ impl<'t> State<'t> {
 
     /// The ascending walk from the stretch `first` on, if that or one of the next has a key.
     fn in_near_stretch(table: &'t Memtable, first: &[u8]) -> Option<State<'t>> {
-        let mut stretch = SmallVec::from_slice(first);
+        let mut stretch = SmallVec::from(first);
         for byte in (*first.last()?..=u8::MAX).take(TRIED_STRETCHES) {
             *stretch.last_mut()? = byte;
             table.stretch_of(&stretch).filter(|own| own.len() == first.len())?;

@@ -69,7 +69,7 @@ pub struct Spot {
 }
 
 /// Some spots, in most cases without an allocation.
-pub type Spots = SmallVec<[Spot; TOUCHED_MAX]>;
+pub type Spots = SmallVec<Spot, TOUCHED_MAX>;
 
 impl<'k> Sought<'k> {
     #[inline]

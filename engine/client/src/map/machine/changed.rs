@@ -56,10 +56,7 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), NotYet> {
 /// Lists the range with this number among those that an entry deletes.
 pub(super) fn note_cleared(index: u64, number: u64, span: &Span, tx: &mut Tx<'_>) {
     if is_listed(tx) {
-        tx.put(
-            (CLEARED, index, number).to_key(),
-            postcard::to_stdvec(span).expect("two keys can be written"),
-        );
+        tx.put((CLEARED, index, number).to_key(), postcard::to_vec(span).expect("two keys can be written"));
     }
 }
 
@@ -83,7 +80,7 @@ pub(super) fn note(index: u64, first: usize, changes: &[Pair], tx: &mut Tx<'_>) 
     }
     for (number, some) in (first..).step_by(LIST_KEYS).zip(changes.chunks(LIST_KEYS)) {
         let keys: Vec<&ByteBuf> = some.iter().map(|(key, _)| key).collect();
-        tx.put(list_at((index, number)), postcard::to_stdvec(&keys).expect("a list of keys can be written"));
+        tx.put(list_at((index, number)), postcard::to_vec(&keys).expect("a list of keys can be written"));
     }
     Ok(())
 }

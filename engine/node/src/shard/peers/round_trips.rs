@@ -52,7 +52,7 @@ impl Peers {
             .node_links()
             .filter(|(link, _)| self.is_up(*link))
             .map(|(link, _)| &self.links[link].round_trips);
-        let all: Option<SmallVec<[u32; 8]>> = heard.clone().map(|trips| trips.time_us()).collect();
+        let all: Option<SmallVec<u32, 8>> = heard.clone().map(|trips| trips.time_us()).collect();
         let quorum_us = all.and_then(|mut all| {
             all.sort_unstable();
             all.get(self.node_links().count().saturating_sub(1) / 2).copied()

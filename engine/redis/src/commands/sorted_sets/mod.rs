@@ -192,7 +192,7 @@ fn add(job: &mut Job<'_>, mut adding: Adding) -> Result<(), Stop> {
     if adding.increments && pairs.len() > 1 {
         return Err("ERR INCR option supports a single increment-element pair".into());
     }
-    let members: Option<SmallVec<[_; 2]>> =
+    let members: Option<SmallVec<_, 2>> =
         pairs.iter().map(|[score, member]| Some((float_in(job.dialect(), score)?, *member))).collect();
     adding.add(job, &members.ok_or(NOT_A_FLOAT)?)
 }

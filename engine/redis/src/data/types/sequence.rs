@@ -243,7 +243,7 @@ pub(super) struct Sequence {
 type New<'n> = (usize, &'n [u8]);
 
 /// The children that take the place of some.
-type Children = SmallVec<[[u8; CHILD_BYTES]; 2]>;
+type Children = SmallVec<[u8; CHILD_BYTES], 2>;
 
 impl Sequence {
     #[inline]
@@ -338,7 +338,7 @@ impl Sequence {
     /// How many entries of a sorted sequence stand before `prefix` or begin with it.
     pub(super) fn rank_behind(&self, parts: Reader<'_>, prefix: &[u8]) -> usize {
         let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else { return self.len };
-        let mut behind = SmallVec::<[u8; 32]>::from_slice(&prefix[..=last]);
+        let mut behind = SmallVec::<u8, 32>::from(&prefix[..=last]);
         behind[last] += 1;
         self.rank(parts, &behind)
     }
@@ -523,7 +523,7 @@ pub(super) struct Entries<'a> {
     descending: bool,
     /// The rest of the current leaf: ascending, and descending.
     leaf: std::iter::Take<Pack<'a>>,
-    stack: SmallVec<[&'a [u8]; 1]>,
+    stack: SmallVec<&'a [u8], 1>,
 }
 
 impl Entries<'_> {

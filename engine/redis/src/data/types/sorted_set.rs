@@ -19,7 +19,7 @@ const PREFETCHED_BYTES_MAX: usize = 128;
 
 /// A score and a member, as bytes that sort as they do. A byte of the score has seven of its bits and says whether more
 /// follow, so round numbers are short.
-fn encode(score: f64, member: &[u8]) -> SmallVec<[u8; 64]> {
+fn encode(score: f64, member: &[u8]) -> SmallVec<u8, 64> {
     let magnitude = score.abs().to_bits();
     let mut bits = if score < 0.0 { SIGN - magnitude } else { SIGN + magnitude };
     let (mut entry, mut len) = ([0; 64], 0);
@@ -31,7 +31,7 @@ fn encode(score: f64, member: &[u8]) -> SmallVec<[u8; 64]> {
         return [&entry[..len], member].concat().into();
     };
     rest.copy_from_slice(member);
-    SmallVec::from_buf_and_len(entry, len + member.len())
+    SmallVec::inline_with_length(entry, len + member.len())
 }
 
 /// The bytes of an entry's score, and its member.

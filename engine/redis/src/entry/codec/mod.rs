@@ -265,7 +265,7 @@ pub(crate) fn encode_exec<'a>(watch: u64, calls: impl ExactSizeIterator<Item = C
 }
 
 fn encode_calls<'a>(head: &[u8], calls: impl ExactSizeIterator<Item = Call<'a>>) -> Vec<u8> {
-    let (calls, mut length) = (calls.collect::<SmallVec<[_; 8]>>(), Length(head.len()));
+    let (calls, mut length) = (calls.collect::<SmallVec<_, 8>>(), Length(head.len()));
     length.length(calls.len());
     calls.iter().for_each(|call| length.call(call));
     let mut out = Vec::with_capacity(length.0);

@@ -1,7 +1,6 @@
 use super::*;
 use crate::entry::command::List;
 use proptest::prelude::*;
-use smallvec::smallvec;
 
 /// Owned arguments from which every kind of command is made.
 fn commands<'a>(a: &'a [u8], b: &'a [u8], list: &'a [&'a [u8]], n: u64, flag: bool) -> Vec<Command<'a>> {
@@ -129,7 +128,7 @@ fn long_strings_survive_encoding() {
 #[test]
 fn picked_arguments_encode_like_a_slice_of_them() {
     let args: [&[u8]; 4] = [b"del", b"a", b"b", b"c"];
-    let picked = Command::Del { keys: List::picked(&args, smallvec![3, 1]) };
+    let picked = Command::Del { keys: List::picked(&args, [3, 1].into()) };
     let plain: [&[u8]; 2] = [b"c", b"a"];
     assert_eq!(picked, Command::Del { keys: List::slice(&plain) });
     assert_eq!(Command::decode(&picked.to_vec()), Ok(picked));

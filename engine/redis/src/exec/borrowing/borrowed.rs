@@ -362,7 +362,7 @@ impl<'a> Borrowed<'a> {
         };
         self.walk_by(from.cursor(), next).map(|(cursor, (keys, passed))| Sifted {
             position: Position::from_cursor(cursor),
-            keys: KeysAt::from_slice(&keys),
+            keys: KeysAt::from(&keys[..]),
             passed,
         })
     }

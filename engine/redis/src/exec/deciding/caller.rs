@@ -1,7 +1,7 @@
 //! The commands that a script calls.
 
 use net::resp::reply;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{Decision, OUT_OF_REACH};
 use crate::base::errors::OUT_OF_MEMORY;
@@ -136,14 +136,14 @@ impl<'c, 'a, 'k> Caller<'c, 'a, 'k> {
     }
 
     /// The keys of a DEL that exist, or else its first. Job queues name several keys for each that exists, which would fill the entry.
-    fn existing<'w>(&self, keys: &[&'w [u8]]) -> SmallVec<[&'w [u8]; 8]> {
+    fn existing<'w>(&self, keys: &[&'w [u8]]) -> SmallVec<&'w [u8], 8> {
         let mut existing = SmallVec::new();
         if keys.len() > 1 {
             self.decision.keys.prefetch(self.db, keys);
             existing
                 .extend(keys.iter().copied().filter(|key| self.decision.keys.peek(self.db, key).is_some()));
         }
-        if existing.is_empty() { smallvec![keys[0]] } else { existing }
+        if existing.is_empty() { [keys[0]].into() } else { existing }
     }
 
     fn check_rights(&mut self, row: &Spec, args: &[&[u8]]) -> Result<(), String> {

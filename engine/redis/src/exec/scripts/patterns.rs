@@ -51,8 +51,8 @@ pub(super) struct Matcher<'m> {
     pattern: &'m [u8],
     budget: &'m Budget,
     steps: usize,
-    choices: SmallVec<[(State, Choice); 8]>,
-    captures: SmallVec<[Capture; 4]>,
+    choices: SmallVec<(State, Choice), 8>,
+    captures: SmallVec<Capture, 4>,
     /// The captures of the last match that have no closing parenthesis.
     unfinished: u32,
 }

@@ -28,10 +28,10 @@ impl Words {
         &'w mut self,
         dialect: Dialect,
         given: &mut dyn Iterator<Item = Word<'g>>,
-    ) -> Result<SmallVec<[&'w [u8]; 16]>, &'static str> {
+    ) -> Result<SmallVec<&'w [u8], 16>, &'static str> {
         self.digits.clear();
         self.numbers.clear();
-        let (mut words, mut text_bytes) = (SmallVec::<[&'w [u8]; 16]>::new(), 0);
+        let (mut words, mut text_bytes) = (SmallVec::<&'w [u8], 16>::new(), 0);
         for word in given {
             let text = match word {
                 Word::Text(text) => text,

@@ -21,7 +21,7 @@ pub struct Blocked {
     /// The group of its keys, or [`ACROSS`](net::steps::ACROSS).
     pub group: GroupId,
     /// The groups in whose queues it waits.
-    pub queued_in: smallvec::SmallVec<[GroupId; 4]>,
+    pub queued_in: smallvec::SmallVec<GroupId, 4>,
     /// `None`: it waits for ever.
     pub timeout: Option<Duration>,
     /// See [`Wait::shares_keys`].
@@ -44,7 +44,7 @@ impl Blocked {
         let Call { db, number, .. } = *call;
         Blocked {
             group,
-            queued_in: smallvec::smallvec![group],
+            queued_in: [group].into(),
             timeout,
             shares_keys: false,
             retries_after: None,
@@ -56,7 +56,7 @@ impl Blocked {
     }
 
     /// The groups of its keys by these ranges, if they are not [`Blocked::queued_in`].
-    pub fn other_groups(&self, ranges: &Ranges) -> Option<smallvec::SmallVec<[GroupId; 4]>> {
+    pub fn other_groups(&self, ranges: &Ranges) -> Option<smallvec::SmallVec<GroupId, 4>> {
         let (args, mut groups) = (Vec::from_iter(self.args.iter().map(Vec::as_slice)), BTreeSet::new());
         self.call(&args).for_each_key(|_, key| _ = groups.insert(ranges.group(key_slot(key))));
         (!groups.iter().eq(&self.queued_in)).then(|| groups.into_iter().collect())

@@ -273,10 +273,8 @@ impl Kv {
         if runtime::mutant!("moving.counted_twice") {
             self.counts.set_slots(slots.clone(), Some(&arrival.counts));
         }
-        self.counts.set_slots(
-            slots,
-            Some(&arrival.counts).filter(|_| !runtime::mutant!("moving.counts_left_behind")),
-        );
+        self.counts
+            .set_slots(slots, (!runtime::mutant!("moving.counts_left_behind")).then_some(&arrival.counts));
         if arrival.is_estimate {
             self.doubt_counts();
         }

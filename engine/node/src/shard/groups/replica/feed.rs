@@ -38,7 +38,7 @@ struct Reply {
     entry: EntryId,
     sequence: u64,
     /// `None`: it is too long.
-    bytes: Option<SmallVec<[u8; 16]>>,
+    bytes: Option<SmallVec<u8, 16>>,
 }
 
 /// The replies for one guest, in the order of their entries.
@@ -150,7 +150,7 @@ impl Feed {
         );
         if let Some(Applying { node, sequence, window: Some(window), is_decided, decided }) = origin {
             let reply = if is_decided { decided.as_deref() } else { Some(reply) };
-            let bytes = reply.filter(|reply| reply.len() <= ANSWER_BYTES_MAX).map(SmallVec::from_slice);
+            let bytes = reply.filter(|reply| reply.len() <= ANSWER_BYTES_MAX).map(SmallVec::from);
             self.keep_reply(node, window, Reply { entry, sequence, bytes });
         }
     }

@@ -86,7 +86,7 @@ impl Replica {
         // The clock is read after the reads have arrived, and the state that they see is fixed here.
         let is_leased = self.raft.lease_holds(turn.read_clock());
         // An entry of another leader proves nothing.
-        let own_commit = Some(self.raft.committed()).filter(|_| self.raft.is_leader()).unwrap_or_default();
+        let own_commit = if self.raft.is_leader() { self.raft.committed() } else { Index::default() };
         self.reads.take_bundles(last, (own_commit, is_leased), |to, query| {
             round.readers.push(to);
             bundles.push(RoundBundle { bytes: query.to_vec(), handling: Handling::Answer });

@@ -128,7 +128,7 @@ impl Metadata {
 /// Whether a request has a higher number than the `last` one of its origin. The metadata of one round relies on that, and parked
 /// requests, cold ones and bundles change their places.
 #[inline]
-pub(crate) fn ascends(last: &mut SmallVec<[(NodeId, u64); 4]>, head: &RequestHead) -> bool {
+pub(crate) fn ascends(last: &mut SmallVec<(NodeId, u64), 4>, head: &RequestHead) -> bool {
     let Some((node, sequence)) = head.reply_to.origin() else { return true };
     let Some((_, before)) = last.iter_mut().find(|(other, _)| *other == node) else {
         last.push((node, sequence));

@@ -151,7 +151,7 @@ impl Replica {
                 None => match answers.ask(to, attempts.of_read(line), |out| machine.query(query, false, out))
                 {
                     Ran::NeedsTask => {
-                        *long = Some((Query::from_slice(query), line));
+                        *long = Some((Query::from(query), line));
                         return None;
                     }
                     Ran::NeedsBlocks => {

@@ -83,7 +83,7 @@ pub(crate) enum Ended {
     NeedsBlocks,
     /// A query has run. `Ok(None)`: it panicked.
     Answered {
-        query: SmallVec<[u8; 64]>,
+        query: SmallVec<u8, 64>,
         proof: Proof,
         answer: Result<Option<Ran>, NotYet>,
     },

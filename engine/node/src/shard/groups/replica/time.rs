@@ -136,7 +136,7 @@ impl Replica {
     ) -> Led {
         let unapplied = Some(self.time.entry.index).filter(|index| *index > Index::ZERO);
         let (index, head) = (unapplied.unwrap_or(self.raft.last().next()), self.time_head(now));
-        let mut all = Offers::from_slice(requests);
+        let mut all = Offers::from(requests);
         all.insert(0, (&head, time));
         let led = self.lead(now, unix_ms, log, Writes::Logged, &all);
         if led == Led::All {

@@ -12,7 +12,7 @@ pub(crate) use self::speculative::SavedRead;
 use self::speculative::SpeculativeReads;
 
 /// The bytes of a reply that waits for earlier ones. Most are short (`+OK`, an integer).
-type Waiting = SmallVec<[u8; 32]>;
+type Waiting = SmallVec<u8, 32>;
 
 /// The bytes of a long reply in one send.
 pub(crate) const SLICE_BYTES: usize = 1 << 20;
@@ -163,7 +163,7 @@ impl ReplyQueue {
             out.extend_from_slice(reply);
         } else {
             self.waiting_bytes += reply.len();
-            self.pending.push_back(Pending::Local(Waiting::from_slice(reply)));
+            self.pending.push_back(Pending::Local(Waiting::from(reply)));
         }
     }
 
@@ -192,7 +192,7 @@ impl ReplyQueue {
             if is_wanted {
                 write(out);
             }
-            let reply = Waiting::from_slice(&out[start..]);
+            let reply = Waiting::from(&out[start..]);
             out.truncate(start);
             Pending::Ready(reply)
         });
@@ -272,7 +272,7 @@ impl ReplyQueue {
     pub(crate) fn fill_all(&mut self, reply: &[u8], out: &mut Vec<u8>) {
         for number in self.first..self.next() {
             self.answer(number, |is_wanted| {
-                Pending::Ready(Waiting::from_slice(if is_wanted { reply } else { &[] }))
+                Pending::Ready(Waiting::from(if is_wanted { reply } else { &[] }))
             });
         }
         self.release(out);
@@ -317,7 +317,7 @@ impl ReplyQueue {
                     is_dropping = last.is_none_or(|last| last < at);
                     let error = if is_dropping { &[] } else { *error };
                     self.waiting_bytes += error.len();
-                    *pending = Pending::Ready(Waiting::from_slice(error));
+                    *pending = Pending::Ready(Waiting::from(error));
                 }
                 Pending::Local(reply) if is_dropping => self.waiting_bytes -= std::mem::take(reply).len(),
                 _ => {}

@@ -50,7 +50,7 @@ impl ReadQueue {
         runtime::mark!("read.set_aside");
         let mut read = line.pop_front();
         let (query, cold) = (
-            Query::from_slice(&line.bytes[read.start..read.end]),
+            Query::from(&line.bytes[read.start..read.end]),
             self.cold.entry(read.head.reply_to.connection_name()).or_default(),
         );
         let place = cold.reads.partition_point(|(other, _)| other.number < read.number);
@@ -78,7 +78,7 @@ impl ReadQueue {
         });
         all.skip(1).take(PROBED_MAX).filter(|(probes, _)| **probes < PROBES_MAX).map(|(probes, query)| {
             *probes += 1;
-            Query::from_slice(query)
+            Query::from(query)
         })
     }
 
@@ -133,7 +133,7 @@ impl ReadQueue {
         // The queries must lie in the order of their reads, so all are added anew.
         let line = &mut self.independent;
         all.extend(line.reads.drain(..).map(|read| {
-            let query = Query::from_slice(&line.bytes[read.start..read.end]);
+            let query = Query::from(&line.bytes[read.start..read.end]);
             (read, query)
         }));
         all.sort_by_key(|(read, _)| read.number);

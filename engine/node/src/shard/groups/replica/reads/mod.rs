@@ -55,7 +55,7 @@ pub(crate) struct ReadQueue {
 }
 
 /// An encoded query.
-pub(super) type Query = smallvec::SmallVec<[u8; 64]>;
+pub(super) type Query = smallvec::SmallVec<u8, 64>;
 
 /// A read that has missed blocks, and the later reads of its connection.
 #[derive(Default)]
