@@ -9,6 +9,9 @@ inputs:
 runs:
   using: composite
   steps:
+    - uses: actions/setup-node@v4
+      with:
+        node-version-file: tests/it/programs/package.json
     - uses: mamba-org/setup-micromamba@v2 # for today's Redis and Valkey
       with:
         init-shell: none
