@@ -73,6 +73,7 @@ pub fn decode<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<(u64,
     if format == Format::Postcard {
         let cause = |error| format!("below feature level 3 replies are postcard, which says: {error}");
         let value = postcard::from_bytes(bytes)
+            .map_err(FormatError::of_postcard_reader)
             .map_err(|error| NoValue::Unreadable(FormatError::new(cause(error))))?;
         return Ok((0, value));
     }

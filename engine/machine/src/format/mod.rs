@@ -10,6 +10,7 @@ mod tests;
 
 use std::fmt::Display;
 
+use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::{Deserialize, Serialize};
 
 /// Smaller bytes stand for themselves, as numbers.
@@ -42,6 +43,26 @@ impl FormatError {
     pub fn new(cause: impl Display) -> FormatError {
         // serde quotes the input, which may be megabytes long.
         FormatError(cause.to_string().chars().take(400).collect::<String>().into())
+    }
+
+    /// Puts an error of postcard into words. Its own texts are the names of its variants.
+    pub(crate) fn of_postcard_reader<P, F>(error: DeserializerError<P, F>) -> FormatError {
+        FormatError::new(match &error {
+            DeserializerError::Decode(DecodeError::Pop(_)) => "the bytes end before the value",
+            DeserializerError::Custom(error) => error.message().unwrap_or_default(),
+            DeserializerError::UnsupportedDeserAny
+            | DeserializerError::UnsupportedDeserIdent
+            | DeserializerError::UnsupportedDeserIgnoredAny => "the type needs a format with names",
+            _ => "the bytes are of another type",
+        })
+    }
+
+    /// The same for an error in writing to memory.
+    fn of_postcard_writer<P, F>(error: SerializerError<P, F>) -> FormatError {
+        FormatError::new(match &error {
+            SerializerError::Custom(error) => error.message().unwrap_or_default(),
+            _ => "the length of a list or map is not known in advance",
+        })
     }
 
     fn too_deep() -> FormatError {
@@ -78,7 +99,7 @@ impl Format {
     pub fn encode<T: Serialize + ?Sized>(self, value: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
         match self {
             Format::Named => value.serialize(encoder::Encoder { out, depth: 0 }),
-            Format::Postcard => postcard::to_extend(value, out).map_err(FormatError::new),
+            Format::Postcard => postcard::to_extend(value, out).map_err(FormatError::of_postcard_writer),
         }
     }
 
@@ -90,7 +111,7 @@ impl Format {
         let mut decoder = decoder::Decoder { rest: bytes, depth: 0 };
         let (value, rest) = match self {
             Format::Named => (T::deserialize(&mut decoder)?, decoder.rest),
-            Format::Postcard => postcard::take_from_bytes(bytes).map_err(FormatError::new)?,
+            Format::Postcard => postcard::take_from_bytes(bytes).map_err(FormatError::of_postcard_reader)?,
         };
         if rest.is_empty() { Ok(value) } else { Err(FormatError::new("bytes are left behind the value")) }
     }

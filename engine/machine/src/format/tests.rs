@@ -115,3 +115,14 @@ fn the_first_bytes_are_found_behind_empty_lists() {
     assert!((0..200).all(|end| super::first_bytes(&value[..end]).is_none()));
     assert_eq!(super::first_bytes(&[super::LIST, 1, super::BYTES, 0]), None);
 }
+
+#[test]
+fn postcard_names_the_cause_of_an_error_in_words() {
+    fn cause<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
+        Format::Postcard.decode::<T>(bytes).unwrap_err().to_string()
+    }
+    assert_eq!(cause::<(u8, u8)>(&[1]), "the bytes end before the value");
+    assert_eq!(cause::<bool>(&[2]), "the bytes are of another type");
+    assert_eq!(cause::<Value>(&[0]), "the type needs a format with names");
+    assert_eq!(cause::<std::num::NonZeroU8>(&[0]), "invalid value: integer `0`, expected a nonzero u8");
+}
