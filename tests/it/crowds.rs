@@ -170,6 +170,24 @@ fn slow_readers_half_requests_and_garbage_are_bounded() {
     judge(&cluster, workload, 30);
 }
 
+#[test]
+fn a_node_that_goes_idle_returns_the_memory_of_its_peak() {
+    let cluster = Cluster::start(&Options { nodes: 1, ..Options::default() }).expect("a node starts");
+    cluster.wait_leaders(START).expect("it leads");
+    let resident = || mib(resident_bytes(&cluster, 1));
+    let before = resident();
+    let half = [&b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$500000\r\n"[..], &vec![b'x'; 400_000]].concat();
+    let mut strangers = crowd(&cluster, 400);
+    for stream in &mut strangers {
+        stream.set_write_timeout(Some(BRIEF)).expect("a timeout");
+        stream.write_all(&half).expect("the node reads it");
+    }
+    assert!(poll::until(Instant::now() + 4 * BRIEF, || resident() > before + 140), "{} MiB", resident());
+    drop(strangers);
+    let has_returned = poll::until(Instant::now() + 4 * BRIEF, || resident() < before + 70);
+    assert!(has_returned, "{before} MiB, then {} MiB", resident());
+}
+
 /// A node with 256 file descriptors and more clients than that: those who are in are served, others are told, peers come
 /// back, and whoever comes after some have left is let in.
 #[test]

@@ -108,7 +108,6 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         messages: Vec::new(),
         accept_log,
         leavers: Leavers::default(),
-        nudge_at: now(),
     };
     let ended = driver.run(&directory.shard(shard_number).health).await;
     driver.end(ended, (&directory, shard_number), &fatal_hook).await;
@@ -131,9 +130,6 @@ struct Listeners {
     clients: Vec<ListenerId>,
     peer: Option<ListenerId>,
 }
-
-/// The least time between two calls of [`nudge_allocator`]. An idle shard does not wake for it.
-const NUDGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the shards may take to put their deleted segments back.
 const PUT_BACK_WITHIN: Duration = Duration::from_secs(300);
@@ -159,8 +155,6 @@ struct Driver {
     messages: Vec<ShardMessage>,
     accept_log: LogBudget,
     leavers: Leavers,
-    /// When [`nudge_allocator`] is due next.
-    nudge_at: Time,
 }
 
 impl Driver {
@@ -234,10 +228,6 @@ impl Driver {
                 },
             );
             self.shard.turn(now, &mut self.inputs, &mut self.messages)?;
-            if now >= self.nudge_at {
-                self.nudge_at = now + NUDGE_INTERVAL;
-                nudge_allocator();
-            }
             self.carry_out();
             let look_at = if self.leavers.is_empty() { Time::NEVER } else { now + LOOK_INTERVAL };
             self.ring.set_timer(Duration::from_micros(self.shard.deadline().min(look_at).0));
@@ -358,10 +348,4 @@ impl Driver {
             context.spawn_background(work);
         }
     }
-}
-
-/// Makes the allocator return freed memory to the system. Some allocators (mimalloc, which `ringraft serve`
-/// uses) do so only at the thread's next large allocation or free, which may come long after a peak.
-fn nudge_allocator() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20))); // never touched
 }
