@@ -50,7 +50,13 @@ pub fn find_ringraft() -> Result<PathBuf, String> {
 
 /// Whether the running executable is a test, and no program.
 fn is_test() -> bool {
-    std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|dir| dir.ends_with("deps")))
+    std::env::current_exe().is_ok_and(|this| profile_dir_of_test(&this).is_some())
+}
+
+/// The directory of a test's profile. Cargo puts a test into `PROFILE/build/PACKAGE/HASH/out`, and a program into `PROFILE`.
+fn profile_dir_of_test(executable: &Path) -> Option<&Path> {
+    let (out, build) = (executable.parent()?, executable.ancestors().nth(4)?);
+    build.parent().filter(|_| out.ends_with("out") && build.ends_with("build"))
 }
 
 /// Finds a binary of the same build as the running executable.
@@ -86,7 +92,5 @@ pub fn data_dir() -> Result<TempDir, String> {
 /// A sentence, when the running executable is not found.
 pub fn build_dir() -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| format!("the running executable: {error}"))?;
-    let dir = this.parent().unwrap_or(Path::new("."));
-    let dir = if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir };
-    Ok(dir.to_path_buf())
+    Ok(profile_dir_of_test(&this).or(this.parent()).unwrap_or(Path::new(".")).to_path_buf())
 }
