@@ -1,13 +1,17 @@
 // What the programs for Node.js share. A file of them is run with the folder of their packages, the port of a server and,
 // optionally, the programs to run.
 
-import { createRequire } from 'node:module'
+import { registerHooks } from 'node:module'
 import { pathToFileURL } from 'node:url'
 
 export const [folder, port, ...chosen] = process.argv.slice(2)
 export const url = `redis://127.0.0.1:${port}`
-const { resolve } = createRequire(`${folder}/`)
-export const load = async name => import(pathToFileURL(resolve(name)))
+// What this file imports from now on comes from that folder.
+const parentURL = pathToFileURL(`${folder}/`).href
+registerHooks({
+  resolve: (name, context, next) => next(name, context.parentURL === import.meta.url ? { ...context, parentURL } : context)
+})
+export const load = name => import(name)
 // Packages of the old kind have their default below that of the new one.
 export const loadDefault = async name => {
   const { default: first } = await load(name)
