@@ -133,7 +133,12 @@ impl Asker {
         self.request.is_meant = true;
         let mut tells_at = Instant::now() + TELL_INTERVAL;
         loop {
-            let (answer, peer) = (self.ask()?, &self.request.peer);
+            // A member that is busy or restarts can leave a question unanswered.
+            let attempt = || match self.ask() {
+                Err(error @ JoinError::NoPeer(_)) => Err(error),
+                answer => Ok(answer),
+            };
+            let (answer, peer) = (patiently(attempt)??, &self.request.peer);
             let node = answer.node;
             let refusal = match Verdict::from_byte(answer.verdict) {
                 Some(Verdict::Done) if answer.is_added => return Ok(answer),

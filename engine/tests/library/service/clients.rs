@@ -285,3 +285,23 @@ fn a_program_joins_a_cluster_and_no_other() {
     }
     until(|| join(other).is_err_and(|error| error.to_string().contains("join with an empty directory")));
 }
+
+#[test]
+fn a_program_that_joins_asks_again_if_the_member_hangs_up() {
+    let (dir, [one, two]) = (tempfile::tempdir().unwrap(), addresses());
+    let first = node(1, dir.path(), &[one]).start(Map::machine).unwrap();
+    ready(&first).map().unwrap().put("k", "v").wait().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let member = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for client in listener.incoming().skip(1).map(Result::unwrap) {
+            let node = TcpStream::connect(one).unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| (std::io::copy(&mut &client, &mut &node), node.shutdown(Shutdown::Both)));
+                drop(std::io::copy(&mut &node, &mut &client));
+            });
+        }
+    });
+    let second = node(2, dir.path(), &[]).peer(2, two).join(&member).start(Map::machine).unwrap();
+    assert_eq!(ready(&second).map().unwrap().get("k").wait(), Ok(Some(b"v".to_vec())));
+}
