@@ -187,7 +187,7 @@ impl<M: Machine> Runner<M> {
             ),
         };
         let entries = if after < bounds.0 { Box::new(std::iter::empty()) } else { entries };
-        let page = stored_history::page(entries, bounds, |changes| within(changes, &span))?;
+        let page = stored_history::page(keys, entries, bounds, |changes| within(changes, &span))?;
         Ok(RangePage { keys: span, page })
     }
 }

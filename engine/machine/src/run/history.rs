@@ -149,7 +149,7 @@ impl History {
             true => History::entries(keys, tail, after),
             false => Box::new(std::iter::empty()),
         };
-        stored_history::page(entries, (self.forgotten, last), |changes| {
+        stored_history::page(keys, entries, (self.forgotten, last), |changes| {
             encode_under(prefix, Written::decode_all(changes))
         })
     }

@@ -5,10 +5,12 @@ use std::borrow::Cow;
 
 use crate::call::changes::HistoryPage;
 use crate::call::{put_sized, take, take_sized};
-use crate::state::NotYet;
+use crate::state::{Keys, NotYet};
 
 /// A page ends with this many entries or bytes.
 pub(super) const PAGE: (u64, u64) = (1024, 1 << 20);
+/// Looking through this many bytes of changes counts as one [step](Keys::count_step).
+const STEP_BYTES: usize = 128;
 
 /// The value of an item.
 pub(super) enum Item<'k> {
@@ -67,6 +69,7 @@ pub(super) fn entries<'k>(
 
 /// The first of some entries, with what `keep` leaves of their changes. All of them reach a revision.
 pub(super) fn page(
+    keys: &dyn Keys,
     entries: Entries<'_>,
     (forgotten, reaches): (u64, u64),
     keep: impl Fn(&[u8]) -> Vec<u8>,
@@ -79,6 +82,7 @@ pub(super) fn page(
             break;
         }
         bytes += changes.len() as u64;
+        changes.chunks(STEP_BYTES).for_each(|_| keys.count_step());
         page.entries.extend(Some((revision, keep(&changes))).filter(|(_, kept)| !kept.is_empty()));
     }
     Ok(page)

@@ -54,6 +54,8 @@ const CACHED_BYTES: u64 = 4 << 20;
 const UNPAUSED_STEPS: u32 = 20_000;
 /// The [units of work](runtime::pulse::UNIT) of each further step.
 const UNITS_PER_STEP: u64 = 4;
+/// A call of fewer steps counts no work, since a turn has a bounded number of calls.
+const COUNTED_STEPS_MIN: u32 = 64;
 
 const _: () = assert!(
     machine::KEY_BYTES_MAX == snapshot::KEY_BYTES_MAX
@@ -104,6 +106,14 @@ impl Values {
         match value {
             Some(value) => self.0.put(key, (front, value), |_| ()),
             None => self.0.delete(key),
+        }
+    }
+
+    /// Counts the unpaused steps of a call that has ended, so that many short calls pause as one long call does.
+    #[inline]
+    fn end_call(&self) {
+        if let steps @ COUNTED_STEPS_MIN.. = self.1.take() {
+            runtime::pulse::work(u64::from(steps) * UNITS_PER_STEP);
         }
     }
 }
@@ -399,6 +409,7 @@ impl<M: Machine> App for Ordered<M> {
         reply.extend_from_slice(&ran.0.reply);
         self.before_change();
         self.make(id, ran);
+        self.store.end_call();
         Ran::Done
     }
 
@@ -416,6 +427,7 @@ impl<M: Machine> App for Ordered<M> {
             self.sample_query(query);
             self.answer(query, reply);
         }
+        self.store.end_call();
         Ran::Done
     }
 

@@ -258,6 +258,24 @@ fn a_command_sees_its_own_changes_and_time_never_goes_back() {
 }
 
 #[test]
+fn short_calls_and_pages_of_the_history_count_their_work() {
+    fn steps_of(call: impl FnOnce()) -> u64 {
+        let before = runtime::pulse::counted();
+        call();
+        (runtime::pulse::counted() - before) / super::UNITS_PER_STEP
+    }
+    let mut world = World::new();
+    let puts =
+        Vec::from_iter((0..2_000).map(|number| Change::Put(format!("{number:08}").into(), vec![7; 128])));
+    assert!(steps_of(|| drop(world.apply(&puts))) >= 2_000);
+    assert!(steps_of(|| drop(world.ask(&Question::Prefix(b"0".into())))) >= 2_000);
+    assert!(
+        steps_of(|| world.machine.query(&request::history::<Plain>(b"none", 0), &mut Vec::new())) >= 2_000
+    );
+    assert!(steps_of(|| drop(world.ask(&Question::Get(b"00000007".into())))) < 10);
+}
+
+#[test]
 fn a_missing_block_is_requested_and_the_function_runs_again() {
     let mut world = World::new();
     let key = |number: u32| format!("{number:08}").into_bytes();
