@@ -29,6 +29,8 @@ use crate::link::hub;
 
 /// The most commands of one connection in a turn.
 const COMMANDS_PER_TURN: usize = 2048;
+/// The most words of a command. A list of too many passwords still fits, so that its refusal can name their limit.
+const ARGS_MAX: u32 = 64;
 
 /// The requests that a turn has parsed, and what parsing needs of the node.
 pub(super) struct Asking {
@@ -72,7 +74,7 @@ impl Asking {
         let (mut input, mut at, limits) = (
             std::mem::take(&mut client.input),
             0,
-            Limits { bulk_bytes_max, args_max: 16, ..Limits::default() },
+            Limits { bulk_bytes_max, args_max: ARGS_MAX, ..Limits::default() },
         );
         let access = &self.directory.access;
         client.is_logged_in |= !access.needs_login() && access.welcomes_without_login(client.address.ip());
@@ -126,6 +128,9 @@ impl Asking {
             [] if is(0, "ping") => return reply::simple(&mut client.out, "PONG"),
             [_, _, password] if is(0, "config") && is(1, "set") && is(2, "requirepass") => {
                 Operation::set_password(password, directory.level())
+            }
+            [_, b"default", _, ref rules @ ..] if is(0, "acl") && is(1, "setuser") && is(3, "resetpass") => {
+                Operation::set_digests(rules, directory.level())
             }
             [_, group] if is(0, "ringraft") && is(1, "check") => {
                 let ((kind, bytes), group) =

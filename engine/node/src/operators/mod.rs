@@ -4,6 +4,7 @@ pub mod backup;
 mod words;
 
 use net::handshake::Address;
+use net::password::{PASSWORDS_MAX, Password};
 use net::ranges::Ranges;
 use net::resp::parse_integer;
 use net::slot::SLOT_COUNT;
@@ -46,9 +47,35 @@ impl Operation {
     /// # Errors
     /// The error reply.
     pub fn set_password(password: &[u8], level: Level) -> Result<Operation, String> {
-        PASSWORDS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
         let digest = crate::tls::password_of(password).filter(|_| !password.is_empty());
-        let add = vec![digest.ok_or("ERR a password is not empty, and needs the feature aws-lc-rs or ring")?];
+        let digest = digest.ok_or("ERR a password is not empty, and needs the feature aws-lc-rs or ring");
+        Operation::replace_passwords(digest.map(|digest| vec![digest]), level)
+    }
+
+    /// The same by the rules of `ACL SETUSER default resetpass`, each of which is `#` and a digest.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn set_digests(rules: &[&[u8]], level: Level) -> Result<Operation, String> {
+        let digests = Option::<Vec<_>>::from_iter(
+            rules.iter().map(|rule| Password::from_hex(rule.strip_prefix(b"#")?)),
+        );
+        let digests = match digests.filter(|digests| !digests.is_empty()) {
+            // A node that cannot compute a digest would refuse every login from then on.
+            _ if crate::tls::password_of(b"").is_none() => {
+                Err("ERR a password needs the feature aws-lc-rs or ring")
+            }
+            digests => digests.ok_or("ERR this node takes only the digests of passwords, each behind a #"),
+        };
+        Operation::replace_passwords(digests, level)
+    }
+
+    fn replace_passwords(new: Result<Vec<Password>, &str>, level: Level) -> Result<Operation, String> {
+        PASSWORDS.allowed_at(level).map_err(|too_low| format!("LEVEL {too_low}"))?;
+        let add = new?;
+        if add.len() > PASSWORDS_MAX {
+            return Err(format!("ERR there may be {PASSWORDS_MAX} passwords at a time"));
+        }
         let command = Command::Passwords(PasswordChange { clear: true, add, remove: Vec::new() });
         Ok(Operation::Ask(GroupId(0), Kind::Write, command.encode(), verdict_in_words))
     }

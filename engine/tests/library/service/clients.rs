@@ -89,6 +89,28 @@ fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
     assert!(connect("second").is_ok() && connect("first password").is_err());
 }
 
+#[cfg(feature = "cli")]
+#[test]
+fn the_tool_replaces_the_passwords_of_a_program() {
+    let (dir, [peer, client]) = (tempfile::tempdir().unwrap(), addresses());
+    let settings = node(1, dir.path(), &[peer]).client(client).password("a password");
+    let engine = settings.start(Map::machine).unwrap();
+    ready(&engine);
+    let connect = |password: &str| wait(Client::to([client]).timeout(PATIENCE).password(password).connect());
+    let replace = |count| {
+        let lines = String::from_iter((0..count).map(|number| format!("password-{number}\n")));
+        std::fs::write(dir.path().join("new"), lines).unwrap();
+        tool(dir.path(), &format!("password --new-file new --target {client}"))
+    };
+    assert_says(replace(17), "16 passwords");
+    assert!(connect("a password").is_ok());
+    replace(16).unwrap();
+    assert_eq!(
+        ["password-0", "password-15", "a password"].map(|own| connect(own).is_ok()),
+        [true, true, false]
+    );
+}
+
 #[test]
 fn large_values_and_many_watches_travel_through_tls() {
     let (dir, [peer, address]) = (tempfile::tempdir().unwrap(), addresses());
