@@ -119,7 +119,9 @@ impl<D: Disk> Log<D> {
         recovered.report.phases = phases;
         let Report { bytes_read, torn_tail_bytes, segments, .. } = recovered.report;
         let (shard, groups) = (log.identity.shard, recovered.groups.len());
-        tracing::info!(shard, segments, bytes_read, torn_tail_bytes, groups, "the log is recovered");
+        if segments > 0 {
+            tracing::info!(shard, segments, bytes_read, torn_tail_bytes, groups, "the log is recovered");
+        }
         log.stats = Stats { recovery: recovered.report, ..Stats::default() };
         log.pipeline.times = WriteTimes::default();
         Ok((log, recovered))

@@ -629,7 +629,7 @@ fn the_tools_split_at_keys_show_them_as_text_and_back_them_up() {
     assert!(!run("group merge 1 2 --wait 1m").unwrap().contains(r"\x1b"));
 
     let said = tool(dir.path(), "restore --from saved --data node-1 --node 1 --shards 1").unwrap();
-    assert!(said.contains("3 groups"), "{said}");
+    assert!(said.contains("3 groups") && !said.contains("INFO"), "{said}");
     let restored = node(1, dir.path(), &addresses::<1>()).start(Map::machine).unwrap();
     assert_eq!(ready(&restored).map().unwrap().page(.., 9).wait().unwrap().len(), 3);
     assert_eq!(restored.map_ranges().len(), 3);
