@@ -80,7 +80,8 @@ impl Seen {
 }
 
 impl Map {
-    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. Only within one range of a map that is spread.
+    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. A revision that is still to come is awaited.
+    /// In a map that is spread and does not grow, the prefix must lie within one range.
     pub fn watch(&self, prefix: impl Into<Vec<u8>>, after: u64) -> Watch {
         let prefix = prefix.into();
         // A range that begins within the prefix parts its keys.

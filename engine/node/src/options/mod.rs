@@ -156,7 +156,7 @@ options! {
     /// The groups that a new cluster begins with. If it is given, they stay as they are until `ringraft balance on`
     groups: Option<u32>, "N", Found("1; with --redirect moved 16, and at least nodes x shards"), 1..=GROUPS_MAX as u64;
     /// The copies of each group, for a cluster that has no such number yet; `ringraft balance replicas` changes it
-    replicas: Option<u32>, "N", Found("3, or 5 with five or more founders; in an updated cluster or a program, a copy on every node"), 3..=7;
+    replicas: Option<u32>, "N", Found("3, or 5 with five or more founders; in an updated cluster, or in a program whose map does not grow, a copy on every node"), 3..=7;
     /// The rack or data center of this node: no two copies of a group share a zone while there are enough zones
     zone: Option<String>, "NAME", Found("");
     /// With false, this node hands its leaderships to any healthy node, and is the last that Sentinel clients are sent to

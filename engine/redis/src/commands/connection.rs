@@ -101,7 +101,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("role", 1, role).flags("noscript loading stale fast").hints("@admin @dangerous", "").about(
         "server",
         "2.8.12",
-        "Always a master, with the other nodes as its replicas",
+        "A master with the other nodes as its replicas, unless the node has --single-master",
     ),
     row("select", 2, select)
         .flags("loading stale fast")

@@ -80,7 +80,7 @@ impl Map {
     }
 
     /// Takes a snapshot of this program's replica as it is, which needs no quorum. It may lack any number of the newest writes. A
-    /// program without a replica gets [`Map::snapshot`].
+    /// program without a replica gets [`Map::snapshot`], and so does one whose map has split into ranges.
     pub fn stale_snapshot(&self) -> Answer<Snapshot> {
         self.open(Age::Any)
     }
