@@ -32,6 +32,14 @@ use crate::{
 /// The most losses that are logged one by one. A dead disk would flood the output.
 const LOSSES_LOGGED_MAX: usize = 20;
 
+/// Logs what a start has found, unless the log is new.
+fn log_recovery(shard: u32, Recovered { report, groups, .. }: &Recovered) {
+    let (Report { bytes_read, torn_tail_bytes, segments, .. }, groups) = (*report, groups.len());
+    if segments > 0 {
+        tracing::info!(shard, segments, bytes_read, torn_tail_bytes, groups, "the log is recovered");
+    }
+}
+
 impl<D: Disk> Log<D> {
     /// Opens the log in `dir`, and creates the directory and the first segment if needed.
     ///
@@ -117,11 +125,7 @@ impl<D: Disk> Log<D> {
         log.start_segment(&disk).await?;
         phases.write_us = watch.lap_us();
         recovered.report.phases = phases;
-        let Report { bytes_read, torn_tail_bytes, segments, .. } = recovered.report;
-        let (shard, groups) = (log.identity.shard, recovered.groups.len());
-        if segments > 0 {
-            tracing::info!(shard, segments, bytes_read, torn_tail_bytes, groups, "the log is recovered");
-        }
+        log_recovery(log.identity.shard, &recovered);
         log.stats = Stats { recovery: recovered.report, ..Stats::default() };
         log.pipeline.times = WriteTimes::default();
         Ok((log, recovered))
