@@ -330,7 +330,14 @@ impl Table {
             .for_each(|range| slots[usize::from(placement.shard_of(range.group))] += range.slots.len());
         let unused =
             (1..=u16::MAX).map(|id| GroupId(id.into())).filter(|id| !self.has(*id) && !self.is_retired(*id));
-        unused.min_by_key(|id| {
+        // Only the first unused id of each shard can win, so the search ends once all shards have one.
+        let mut missing = BTreeSet::from_iter(0..shards);
+        let firsts = unused.take_while(|id| {
+            let was_incomplete = !missing.is_empty();
+            missing.remove(&placement.shard_of(*id));
+            was_incomplete
+        });
+        firsts.min_by_key(|id| {
             (Some(placement.shard_of(*id)) != wanted, slots[usize::from(placement.shard_of(*id))])
         })
     }
