@@ -72,3 +72,7 @@ mod watches;
 mod watching;
 mod ways_back;
 mod wrong_disk;
+
+/// The allocator of the other simulations, for the scripts. With that of the C library they take longer, and the heap grows with each seed.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

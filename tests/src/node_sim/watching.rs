@@ -21,7 +21,6 @@ impl World {
         let (node_id, life, start) = (NodeId(here.node), here.lives, here.starts);
         let Process::Up(node) = &mut here.process else { return };
         let place = (node_id, life, shard);
-        let dir = self.home.dir(machine, life);
         self.checks.files.forget(place, |group| node.table().is_retired(group));
         let placement = self.profile.placement;
         if placement.is_some() && node.table().placing.is_placed() {
@@ -78,7 +77,10 @@ impl World {
                 look,
                 |index| raft.term_at(index),
                 |first| node.entries(shard, group, first, last),
-                &|| ringraft::simulation::prepared_level(&dir).unwrap_or(Level::FIRST),
+                &|| {
+                    ringraft::simulation::prepared_level(&self.home.dir(machine, life))
+                        .unwrap_or(Level::FIRST)
+                },
             );
         }
         self.check_bounds(machine, shard);

@@ -86,6 +86,8 @@ pub struct Known {
     lost: Vec<(u64, Vec<Term>)>,
     /// Its node has been without a replica of the group, and the next one recovers.
     was_dropped: bool,
+    /// The level that its directory has shown in each start.
+    prepared: BTreeMap<u64, Option<Level>>,
 }
 
 impl Known {
@@ -218,7 +220,7 @@ impl Checks {
             known.look.as_ref().filter(|_| !restarted).map_or(look.compacted.index, |look| look.committed);
         if first <= look.last.index {
             let new = entries(first);
-            levels::check(&look, &new, prepared);
+            levels::check(&look, &new, known.prepared.entry(look.start).or_default(), prepared);
             self.entries.check(&look, &new, |index| known.term_at(index));
         }
         known.note_promise(&look);

@@ -58,6 +58,11 @@ fn condemned(happen: impl FnOnce(&mut Checks)) -> Option<&'static str> {
 fn entries_need_no_more_than_their_directory_is_prepared_for() {
     assert_eq!(condemned(|checks| show_of_level(checks, look(1), 7, Level(2))), None);
     assert_eq!(condemned(|checks| show_of_level(checks, look(1), 7, Level(3))), Some("levels"));
+    let later = condemned(|checks| {
+        show_of_level(checks, look(1), 7, Level(2));
+        show_of_level(checks, Look { last: EntryId::new(Term(1), Index(9)), ..look(1) }, 7, Level(3));
+    });
+    assert_eq!(later, Some("levels"));
 }
 
 #[test]
