@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
-use ringraft_tests::node_sim::library::{cold_keys, growing, locks, map_transactions, updates};
+use ringraft_tests::node_sim::library::{cold_keys, growing, locks, map_transactions, sharing, updates};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
@@ -1205,6 +1205,11 @@ fn a_pause_of_the_writes_shortens_the_next_start() {
 #[test]
 fn a_large_transaction_is_weighed_by_all_replicas() {
     on_many_seeds(cold_scripts::a_large_transaction_is_weighed_by_all_replicas);
+}
+
+#[test]
+fn busy_groups_of_one_shard_take_turns() {
+    on_many_seeds(sharing::busy_groups_take_turns);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! does harm: `save.ahead_of_log`). A backup that trusts a replaced leader is too rare for random runs;
 //! `cli/backup/leaders.rs` has tests for it.
 
-use super::library::{cold_keys, growing, locks, map_transactions, updates};
+use super::library::{cold_keys, growing, locks, map_transactions, sharing, updates};
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
@@ -222,6 +222,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("stop.leaves_unanswered", "a planned stop does not wait until what was applied is answered"),
     ("task.counts_against_deadline", "requests fail while their group does long work"),
     ("flush.counts_against_deadline", "writes fail while they wait for a flush"),
+    ("task.short_calls_not_counted", "a queue of short calls of a map never pauses"),
+    ("task.first_stays_first", "of the groups with a queue of tasks, the same one has each slice"),
     ("task.not_told", "a leader does not tell other nodes of its long work"),
     ("screen.stores_commit_apart", "only a few writes that store a result share a commit"),
     ("screen.forgets_results", "a write is screened as if the entries before it stored no results"),
@@ -480,6 +482,8 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("evict.takes_lasting_key", redis_scripts::all_replicas_evict_the_same_keys),
     ("task.counts_against_deadline", long_work::long_work_keeps_the_leader),
     ("flush.counts_against_deadline", long_work::writes_wait_for_a_slow_flush),
+    ("task.short_calls_not_counted", sharing::busy_groups_take_turns),
+    ("task.first_stays_first", sharing::busy_groups_take_turns),
     ("task.not_told", long_work::long_work_keeps_the_leader),
     ("screen.stores_commit_apart", limit_scripts::stores_share_their_commits),
     ("screen.forgets_results", limit_scripts::a_drain_is_whole_or_nothing),

@@ -112,7 +112,9 @@ impl Values {
     /// Counts the unpaused steps of a call that has ended, so that many short calls pause as one long call does.
     #[inline]
     fn end_call(&self) {
-        if let steps @ COUNTED_STEPS_MIN.. = self.1.take() {
+        if let steps @ COUNTED_STEPS_MIN.. = self.1.take()
+            && !runtime::mutant!("task.short_calls_not_counted")
+        {
             runtime::pulse::work(u64::from(steps) * UNITS_PER_STEP);
         }
     }
@@ -388,7 +390,9 @@ impl<M: Machine> App for Ordered<M> {
             return Ran::NeedsTask; // only the machine knows how long it takes
         }
         if let Some(step) = step_in::<M>(command) {
-            return self.apply_step(id, &step, pass, reply);
+            let ran = self.apply_step(id, &step, pass, reply);
+            self.store.end_call();
+            return ran;
         }
         let mut restamped = runtime::mutant!("machine.read_as_own_version").then(|| command.to_vec());
         restamped.iter_mut().for_each(|command| _ = request::stamp(command, 0, M::VERSION));
@@ -421,6 +425,7 @@ impl<M: Machine> App for Ordered<M> {
         if !in_task {
             return Ran::NeedsTask;
         }
+        self.store.1.set(0);
         if let Some(step) = step_in::<M>(query) {
             self.answer_step(&step, reply);
         } else {

@@ -80,9 +80,10 @@ fn growing(random: &mut Rng, trace: Trace, keys: Vec<Vec<u8>>) -> Programs {
 /// The same for a map that is spread over some groups.
 fn growing_from(groups: u32, random: &mut Rng, trace: Trace, mut keys: Vec<Vec<u8>>) -> Programs {
     let (entry_bytes_max, nodes) = ([usize::MAX, 16 << 10][random.usize(..2)], [3, 5][random.usize(..2)]);
-    let extracts_all = random.clone().bool();
+    let (extracts_all, is_slow) = (random.clone().bool(), random.clone().fork().u8(..4) == 0);
     let mut programs = Programs::of(Script::begin(random.fork(), trace, nodes, |profile| {
-        profile.extracts_all = extracts_all;
+        // On a slow processor moves and the pages of the history pause.
+        (profile.extracts_all, profile.work_unit_us) = (extracts_all, if is_slow { 20 } else { 0 });
         let placement =
             Placement { replicas: 3, zones: 0, replace_after_us: 600_000_000, is_restless: false };
         profile.placement = (nodes > 3).then_some(placement);

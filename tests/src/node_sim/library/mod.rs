@@ -4,6 +4,7 @@ pub mod cold_keys;
 pub mod growing;
 pub mod locks;
 pub mod map_transactions;
+pub mod sharing;
 pub mod updates;
 
 use std::sync::{Arc, mpsc};

@@ -27,6 +27,13 @@ impl Worklist {
         self.release(number);
     }
 
+    /// Puts a replica behind the others, if it has it.
+    pub(super) fn move_to_end(&mut self, number: usize) {
+        if let Some(place) = self.numbers.iter().position(|other| *other == number) {
+            self.numbers[place..].rotate_left(1);
+        }
+    }
+
     /// Takes all out for a walk. Each counts as listed until the walk [releases](Self::release) it.
     pub(super) fn take(&mut self) -> Vec<usize> {
         std::mem::take(&mut self.numbers)

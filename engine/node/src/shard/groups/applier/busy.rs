@@ -8,6 +8,7 @@
 
 use raft::{GroupId, NodeId};
 use runtime::Disk;
+use smallvec::SmallVec;
 
 use super::Applier;
 use crate::shard::groups::Output;
@@ -17,7 +18,7 @@ impl<D: Disk> Applier<'_, D> {
     /// Resumes each paused task. They share one slice of time, and take turns in being first.
     /// Returns the bytes of the entries that were applied, if a task has ended.
     pub(crate) fn resume_tasks(&mut self) -> Option<u64> {
-        let mut applied_bytes = None;
+        let (mut applied_bytes, mut ended) = (None, SmallVec::<usize, 4>::new());
         for _ in 0..self.groups.busy.len() {
             let number = self.groups.busy.pop_front().expect("counted above");
             if let Some(bytes) = self.resume_task(number) {
@@ -26,10 +27,18 @@ impl<D: Disk> Applier<'_, D> {
                     self.follow_applying(number, false);
                 }
                 self.groups.mark_dirty(number);
+                ended.push(number);
             }
             self.groups.note_busy(number);
         }
         self.groups.busy.rotate_left(self.groups.busy.len().min(1));
+        // These apply last, and take turns in being first among themselves, since the first can use up the slice.
+        if !ended.is_empty() && !runtime::mutant!("task.first_stays_first") {
+            ended.rotate_left(1);
+        }
+        for number in ended {
+            self.groups.dirty.move_to_end(number);
+        }
         runtime::mutant!("task.lease_checked_late" => return applied_bytes);
         // The rest of the turn may depose a leader or apply entries, and an answer could not be taken back then.
         self.check_leases();
