@@ -87,3 +87,36 @@ pub(super) fn page(
     }
     Ok(page)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::state::{Ends, Walk};
+
+    #[derive(Default)]
+    struct Steps(Cell<usize>);
+
+    impl Keys for Steps {
+        fn value(&self, _: &[u8]) -> Result<Option<&[u8]>, NotYet> {
+            Ok(None)
+        }
+
+        fn walk(&self, _: Ends<'_>, _: bool) -> Walk<'_> {
+            Box::new(std::iter::empty())
+        }
+
+        fn count_step(&self) {
+            self.0.set(self.0.get() + 1);
+        }
+    }
+
+    #[test]
+    fn a_page_counts_the_changes_that_it_leaves_out() {
+        let (steps, batch) = (Steps::default(), vec![0; 1000 * STEP_BYTES]);
+        let entries = entries([Ok(Item::Piece(1, &batch))].into_iter(), 0);
+        assert!(page(&steps, entries, (0, 1), |_| Vec::new()).unwrap().entries.is_empty());
+        assert_eq!(steps.0.get(), 1000);
+    }
+}

@@ -258,7 +258,7 @@ fn a_command_sees_its_own_changes_and_time_never_goes_back() {
 }
 
 #[test]
-fn short_calls_and_pages_of_the_history_count_their_work() {
+fn short_calls_count_their_work() {
     fn steps_of(call: impl FnOnce()) -> u64 {
         let before = runtime::pulse::counted();
         call();
@@ -269,9 +269,6 @@ fn short_calls_and_pages_of_the_history_count_their_work() {
         Vec::from_iter((0..2_000).map(|number| Change::Put(format!("{number:08}").into(), vec![7; 128])));
     assert!(steps_of(|| drop(world.apply(&puts))) >= 2_000);
     assert!(steps_of(|| drop(world.ask(&Question::Prefix(b"0".into())))) >= 2_000);
-    assert!(
-        steps_of(|| world.machine.query(&request::history::<Plain>(b"none", 0), &mut Vec::new())) >= 2_000
-    );
     assert!(steps_of(|| drop(world.ask(&Question::Get(b"00000007".into())))) < 10);
 }
 
