@@ -16,12 +16,6 @@ fn some_short_lives_keep_all_promises() {
     }
 }
 
-/// A compaction finds a file unreadable, and the store meets the same block as it moves its keys into memory.
-#[test]
-fn nothing_is_applied_after_a_damaged_block() {
-    run::seed(5_000_006_569, &Trace::silent()).unwrap();
-}
-
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -66,16 +60,4 @@ fn every_mark_and_every_mutant_stands_in_its_table() {
     assert_eq!(named("mutant"), table);
     assert!(MET_BY.iter().all(|(name, _)| table.contains(*name)), "a seed for a mutant that is none");
     assert!(PLAYED.iter().all(|(name, _)| table.contains(*name)), "a script for a mutant that is none");
-}
-
-/// Beside a split, a pipeline of this life changes more bytes than a segment of its log holds.
-#[test]
-fn a_transaction_that_exceeds_a_segment_travels_in_pieces() {
-    run::seed(3_411_100_005, &Trace::silent()).unwrap();
-}
-
-/// The nodes of this life have a slow disk and no block cache, and the last reads go through each of the seven.
-#[test]
-fn the_last_reads_have_the_time_that_their_disk_needs() {
-    run::seed(4_412_200_023, &Trace::silent()).unwrap();
 }

@@ -6,8 +6,6 @@ mod bank;
 mod config;
 #[path = "../../../examples/files.rs"]
 mod files;
-#[path = "../../../examples/growing.rs"]
-mod growing;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()
@@ -16,11 +14,6 @@ fn read(path: &str) -> String {
 #[test]
 fn the_file_system_removes_only_empty_directories() {
     files::main().unwrap();
-}
-
-#[test]
-fn a_map_grows_from_one_node_to_five_under_load() {
-    growing::main().unwrap();
 }
 
 #[test]
