@@ -1318,6 +1318,11 @@ fn a_spread_map_becomes_a_growing_map() {
 }
 
 #[test]
+fn an_id_of_a_starting_node_stays_used() {
+    on_many_seeds(growing::an_id_of_a_starting_node_stays_used);
+}
+
+#[test]
 fn slow_ranges_of_a_growing_map_are_locked() {
     on_many_seeds(growing::slow_ranges_are_locked);
 }

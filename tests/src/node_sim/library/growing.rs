@@ -549,3 +549,33 @@ pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     require!(is_over, CHECK, "no snapshot is taken; the map has split: {is_read}");
     end(programs);
 }
+
+/// A node that has just started coordinates the first command of a new range, before it knows the time. The id of that command stays used.
+pub fn an_id_of_a_starting_node_stays_used(mut random: Rng, trace: Trace) {
+    let mut programs = growing(&mut random, trace, Vec::new());
+    programs.regrouper = None;
+    programs.find("a split", |programs| {
+        for change in [TableChange::Grow, TableChange::SplitAtKey { key: b"m".into(), shards: 2 }] {
+            let node = programs.script.world.machines[0].running().expect("it runs");
+            ringraft::simulation::order(node, &Command::Table(change));
+        }
+        programs.pass(200_000);
+        programs.script.world.table().filter(|table| table.order.is_none() && table.key_ranges().count() > 1)
+    });
+    // The first comparison of the clocks waits a second for a member that is away.
+    let machine = random.usize(..NODES);
+    programs.script.cut(&[(machine + 1) % NODES]);
+    programs.pass(4_000_000);
+    programs.restart(machine, MAP);
+    let map = Map::new(programs.group(machine));
+    let is_kept = programs.finish(machine, async move {
+        let once = Batch::new().put("a", "first").put("z", "first").once("z id");
+        for batch in [once.clone(), Batch::new().put("z", "second"), once] {
+            while map.commit(batch.clone()).await.is_err() {}
+        }
+        map.get("z").await == Ok(Some("second".into()))
+    });
+    require!(is_kept, CHECK, "a command with an id is applied twice");
+    programs.script.heal();
+    programs.end();
+}

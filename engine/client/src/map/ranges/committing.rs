@@ -77,6 +77,10 @@ impl Attempts {
     }
 
     async fn try_commit(&self, routes: &Routes, calls: &[Call]) -> Result<Ending, Trouble> {
+        // A node that has just started waits for the quorum's time, as a leader does. A range files ids by their day, and would soon forget this one.
+        if self.context.wall_ms.get() == 0 && !machine::mutant!("growing.commit_without_time") {
+            return Err(Trouble::Failed(Outcome::Refused));
+        }
         let plans = Vec::from_iter(calls.iter().map(|call| {
             let id_route = parts::id_route(&call.commit, call.id(), routes);
             Plan { call, id_route, parts: parts::split(&call.commit, id_route, routes) }
