@@ -170,16 +170,19 @@ impl MembersError {
 #[non_exhaustive]
 pub enum RegroupError {
     /// Group 0, or a group of a spread map, has not answered in time. The change may have begun, and asking again is harmless.
-    #[error("the node directory or another group does not serve now; ask again")]
+    #[error("the cluster has not answered in time, as when a majority of its nodes is down; ask again")]
     Unavailable,
     /// A cluster makes one move at a time, and no split while a node joins or leaves.
     #[error("another split or merge, or a change of the members, is under way: ask again when it has ended")]
     Busy,
     /// The slot or the groups name no boundary.
     #[error(
-        "a split is at a slot from 1 to 16383, or in a map at a key of 1 to 1,024 bytes, and a merge is of two groups that exist and are neighbours"
+        "a merge is of two groups that exist and are neighbours, and a split of slots is at a slot from 1 to 16383"
     )]
     NoBoundary,
+    /// The key of [`split_map`](crate::Engine::split_map) is empty or too long.
+    #[error("a range begins at a key of 1 to 1,024 bytes, and this key has {0}")]
+    KeyLength(usize),
     /// All splits of a cluster's life share the ids of groups.
     #[error("all 65,535 ids of groups have been used")]
     TooMany,
@@ -188,9 +191,12 @@ pub enum RegroupError {
     NoRoom,
     /// The commands of a program's own machine name no keys, and a map splits only after [`grow_map`](crate::Engine::grow_map).
     #[error(
-        "a map needs grow_map, or grow_spread_map if its cluster has several groups, and then splits by split_map; only the groups of start_kv split and merge by slots"
+        "a map needs grow_map, and then splits by split_map; only the groups of start_kv split and merge by slots"
     )]
     OtherMachine,
+    /// Only the program knows the boundaries between the groups of its map.
+    #[error("this cluster was founded with several groups, so its map needs grow_spread_map")]
+    SeveralGroups,
     /// The handle or the data of a [spread map](crate::Engine::grow_spread_map) do not make ranges.
     #[error("the spread map cannot grow: {0}")]
     Misfit(String),

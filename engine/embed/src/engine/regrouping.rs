@@ -146,6 +146,7 @@ impl Engine {
     }
 
     /// The groups of a growing map, each with its first key, in the order of those and as far as this node knows.
+    /// It is empty until the map has begun to grow.
     pub fn map_ranges(&self) -> Vec<(GroupId, Vec<u8>)> {
         self.running.directory.table().key_ranges().map(|(group, first)| (group, first.to_vec())).collect()
     }
@@ -166,17 +167,19 @@ fn check(link: &NodeLink, change: &TableChange) -> Result<bool, RegroupError> {
     let (directory, has_map) = (&link.directory, link.directory.machine.name() == MapMachine::NAME);
     let grows = directory.table().bounds.is_some();
     let fits_machine = match change {
-        TableChange::State(_) => has_map,
-        TableChange::Grow | TableChange::SplitAtKey { .. } => {
-            has_map && (grows || directory.placement.groups == 1)
-        }
+        TableChange::State(_) | TableChange::Grow | TableChange::SplitAtKey { .. } => has_map,
         TableChange::Merge { .. } if has_map => grows,
         _ => directory.machine.of_data().of_program().is_none(),
     };
     match (change, directory.allows(if has_map { &GROWING } else { &SLOT_MOVES })) {
         _ if !fits_machine => Err(RegroupError::OtherMachine),
+        (TableChange::Grow | TableChange::SplitAtKey { .. }, _)
+            if !grows && directory.placement.groups > 1 =>
+        {
+            Err(RegroupError::SeveralGroups)
+        }
         (TableChange::SplitAtKey { key, .. }, _) if !(1..=BOUNDARY_BYTES_MAX).contains(&key.len()) => {
-            Err(RegroupError::NoBoundary)
+            Err(RegroupError::KeyLength(key.len()))
         }
         (TableChange::Split { at: 0 | SLOT_COUNT.., .. }, _) => Err(RegroupError::NoBoundary),
         (TableChange::Merge { from, to, .. }, _) if u16::try_from(from.0.max(to.0)).is_err() => {

@@ -486,6 +486,9 @@ fn a_large_map_splits_by_itself_near_its_middle_and_only_after_the_call() {
         (Err(RegroupError::OtherMachine), vec![])
     );
     wait(engine.grow_map()).unwrap();
+    for bytes in [0, 1025] {
+        assert_eq!(wait(engine.split_map(&vec![b'a'; bytes])), Err(RegroupError::KeyLength(bytes)));
+    }
     until(|| engine.map_ranges().len() > 1);
     let boundary: u16 = String::from_utf8(first_keys(engine).remove(1)).unwrap().parse().unwrap();
     assert!((1000..2000).contains(&boundary), "{boundary}");
@@ -603,8 +606,8 @@ fn commands_over_the_same_ranges_share_their_entries_and_keep_their_own_results(
 fn a_cluster_of_several_groups_or_of_another_machine_does_not_grow() {
     let spread = LocalCluster::new(1, |node| node.groups(2), Map::machine).unwrap();
     let other = LocalCluster::new(1, |node| node, account::<1>).unwrap();
-    for cluster in [spread, other] {
-        assert_eq!(wait(ready(cluster.node(1)).grow_map()), Err(RegroupError::OtherMachine));
+    for (cluster, refusal) in [(spread, RegroupError::SeveralGroups), (other, RegroupError::OtherMachine)] {
+        assert_eq!(wait(ready(cluster.node(1)).grow_map()), Err(refusal));
     }
 }
 

@@ -41,7 +41,7 @@ fn a_spread_map_grows_once_its_boundaries_are_stated_and_its_handles_go_on() {
     lock.unlock().wait().unwrap();
     assert!(refusal(&spread(|id| engine.group(id), "n")).contains("group 2 has the key \"m\" outside"));
     assert!(refusal(&engine.map().unwrap()).contains("each of the 3 groups once"));
-    assert_eq!(wait(engine.grow_map()), Err(RegroupError::OtherMachine));
+    assert_eq!(wait(engine.grow_map()), Err(RegroupError::SeveralGroups));
     assert_eq!(map.commit(Batch::new().put("a", "").put("z", "")).wait(), Err(MapError::SeveralRanges));
 
     assert_eq!(wait(observer.watch("", 0).recv()), Err(MapError::SeveralRanges));
