@@ -115,6 +115,16 @@ impl<'a> Step<'a> {
         Step { time_ms: 0, id, action }
     }
 
+    /// Writes a leader's time into an encoded step that has none. False: the bytes are no step.
+    pub fn stamp(bytes: &mut [u8], unix_ms: u64) -> bool {
+        let [STEP, rest @ ..] = bytes else { return false };
+        let Some(place) = rest.first_chunk_mut() else { return false };
+        if *place == [0; 8] {
+            *place = unix_ms.to_le_bytes();
+        }
+        true
+    }
+
     /// Whether it goes through the log.
     pub fn is_write(&self) -> bool {
         !matches!(

@@ -311,7 +311,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a snapshot of several ranges reads a follower at another revision than its leader's",
     ),
     ("growing.history_stays", "the history of a range's keys does not move with them"),
-    ("growing.commit_without_time", "a node that does not know the time yet coordinates a command"),
+    ("growing.coordinator_stamps_alone", "a command over ranges has the time of its coordinator alone"),
     ("growing.id_not_recalled", "a command over ranges is applied again under its id"),
     ("growing.lease_ends_at_home", "a lease that ends leaves its keys in other ranges"),
     (
@@ -616,7 +616,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("growing.failed_share_holds", growing::transactions_span_ranges),
     ("growing.follower_at_any_revision", growing::writes_keep_their_order),
     ("growing.history_stays", growing::watches_ids_and_leases_follow_their_keys),
-    ("growing.commit_without_time", growing::an_id_of_a_starting_node_stays_used),
+    ("growing.coordinator_stamps_alone", growing::an_id_of_a_starting_node_stays_used),
     ("growing.id_not_recalled", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.lease_ends_at_home", growing::watches_ids_and_leases_follow_their_keys),
     ("growing.push_has_no_gap", growing::watches_ids_and_leases_follow_their_keys),

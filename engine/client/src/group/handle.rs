@@ -95,7 +95,7 @@ impl<M: Machine> Handle<M> {
         wait(self.propose(command))
     }
 
-    /// [`Handle::propose`] with an id of 1 to 255 bytes. For at least 24 hours every further command with this id changes
+    /// [`Handle::propose`] with an id of 1 to 255 bytes. For at least 24 hours of the group's time, every further command with this id changes
     /// nothing and gets the first one's reply, so a caller can repeat it after any error, and after its own crash.
     ///
     /// # Errors

@@ -106,6 +106,7 @@ impl<M: Machine> Runner<M> {
         Standing {
             keys: self.growth().map_or(Span::ALL, |growth| growth.keys.clone()),
             revision: self.head.revision,
+            unix_ms: self.head.unix_ms,
             forgotten,
             dated_since: self.head.dating.map_or(0, |dating| dating.since),
             history_bytes: self.head.dating.and_then(|dating| dating.history_bytes),
@@ -151,6 +152,8 @@ impl<M: Machine> Runner<M> {
             growth.arrivals.extend(Self::watched_spans(keys).into_iter().map(arrival));
             (dating.since, dating.history_bytes) =
                 (dating.since.max(source.dated_since), source.history_bytes);
+            // The ids that have come are filed by the source's days.
+            self.head.unix_ms = self.head.unix_ms.max(source.unix_ms);
         }
         cutover.adopted.iter().for_each(|keys| growth.keys = keys.clone());
         if let Some(surplus) = growth.arrivals.iter().rev().nth(ARRIVALS_MAX) {

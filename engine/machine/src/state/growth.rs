@@ -61,6 +61,9 @@ pub struct Standing {
     pub keys: Span,
     /// Its revision.
     pub revision: u64,
+    /// The time of its last entry.
+    #[serde(default)]
+    pub unix_ms: u64,
     /// The history that it has sent is complete after this revision.
     pub forgotten: u64,
     /// [`Dating::since`](super::Dating::since).

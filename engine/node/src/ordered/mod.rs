@@ -351,6 +351,7 @@ impl<M: Machine> App for Ordered<M> {
             request::date(request);
         }
         request::stamp(request, unix_ms, self.runner.in_force(self.versions()))
+            || M::IS_DATED && Step::stamp(request, unix_ms)
     }
 
     fn decide(&self, unix_ms: u64, matter: Matter<'_, '_>) -> Vec<Decided> {

@@ -136,7 +136,7 @@ impl<M: Machine> Ordered<M> {
                 Grant {
                     id: step.id,
                     number,
-                    time_ms: self.runner.unix_ms(),
+                    time_ms: step.time_ms.max(self.runner.unix_ms()),
                     ahead_ms: 0,
                     until_ms: u64::MAX,
                 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use machine::call::request;
 use machine::format::Format::Postcard;
-use machine::{Entry, Machine, Tx, View};
+use machine::{Cutover, Entry, Inflow, Machine, Span, Tx, View};
 
 use super::Ordered;
 use crate::compat::{Applied, NotYet, Progress, StateMachine};
@@ -255,6 +255,22 @@ fn a_command_sees_its_own_changes_and_time_never_goes_back() {
     assert_eq!(world.machine.apply(EntryId::default(), &command, &mut reply), Applied::Done);
     assert_eq!(Postcard.decode::<(u64, Found)>(&reply).unwrap().0, 1002, "a leader's clock is behind");
     assert!(!world.machine.knows(b"SET a b") && !world.machine.knows(&[command.as_slice(), b"x"].concat()));
+}
+
+#[test]
+fn the_time_of_keys_does_not_go_back_when_they_move() {
+    let (mut source, mut target) = (World::new(), World::new());
+    let before_ms = (0..5).map(|_| source.apply(&[]).0).max();
+    let versions = target.machine.versions();
+    target.machine.runner.begin_growth(Span::NONE, 1, versions);
+    let cutover = Cutover {
+        inflow: Inflow { attempt: (1, 1), keys: Span::ALL, round: 0 },
+        revision: 1,
+        source: source.machine.runner.standing(0),
+        adopted: None,
+    };
+    target.machine.runner.cut_over(&cutover, 1);
+    assert_eq!(Some(target.apply(&[]).0), before_ms, "the target's leader stamps an earlier time");
 }
 
 #[test]

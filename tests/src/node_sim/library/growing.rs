@@ -550,7 +550,7 @@ pub fn slow_ranges_are_locked(mut random: Rng, trace: Trace) {
     end(programs);
 }
 
-/// A node that has just started coordinates the first command of a new range, before it knows the time. The id of that command stays used.
+/// A node that has just started coordinates the first command of a range for days, before it knows the time. The id of that command stays used.
 pub fn an_id_of_a_starting_node_stays_used(mut random: Rng, trace: Trace) {
     let mut programs = growing(&mut random, trace, Vec::new());
     programs.regrouper = None;
@@ -562,6 +562,8 @@ pub fn an_id_of_a_starting_node_stays_used(mut random: Rng, trace: Trace) {
         programs.pass(200_000);
         programs.script.world.table().filter(|table| table.order.is_none() && table.key_ranges().count() > 1)
     });
+    programs.script.step_wall_clocks(3 * 24 * 3600 * 1000);
+    programs.pass(4_000_000);
     // The first comparison of the clocks waits a second for a member that is away.
     let machine = random.usize(..NODES);
     programs.script.cut(&[(machine + 1) % NODES]);

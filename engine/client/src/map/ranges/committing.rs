@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use machine::call::{Outcome, request};
 use machine::{Machine, next_revision};
 use net::pack::{self, Pack};
-use net::steps::Claim;
+use net::steps::{Claim, Grant};
 use node::ordered::{Prepared, claim_of};
-use node::transactions::Trouble;
 use node::transactions::commit::{self, Verdict, Writes};
+use node::transactions::{Granted, Trouble};
 use raft::GroupId;
 use serde_bytes::ByteBuf;
 
@@ -77,10 +77,6 @@ impl Attempts {
     }
 
     async fn try_commit(&self, routes: &Routes, calls: &[Call]) -> Result<Ending, Trouble> {
-        // A node that has just started waits for the quorum's time, as a leader does. A range files ids by their day, and would soon forget this one.
-        if self.context.wall_ms.get() == 0 && !machine::mutant!("growing.commit_without_time") {
-            return Err(Trouble::Failed(Outcome::Refused));
-        }
         let plans = Vec::from_iter(calls.iter().map(|call| {
             let id_route = parts::id_route(&call.commit, call.id(), routes);
             Plan { call, id_route, parts: parts::split(&call.commit, id_route, routes) }
@@ -90,8 +86,7 @@ impl Attempts {
         let mut loans = Result::<BTreeMap<_, _>, Trouble>::from_iter(loans)?;
 
         let only_removes = calls.iter().all(|call| MapMachine::only_removes(&call.commit));
-        let (mut writes, wall_ms) =
-            (Writes { only_removes, ..Writes::default() }, self.context.wall_ms.get());
+        let (mut writes, wall_ms) = (Writes { only_removes, ..Writes::default() }, self.time_of(&granted));
         let decide = |(plan, place)| self.decide(plan, (place, wall_ms), &mut loans, &mut writes);
         let replies = Result::<Vec<_>, Trouble>::from_iter(plans.into_iter().zip(0..).map(decide))?;
         if writes.by_group.is_empty() {
@@ -102,6 +97,14 @@ impl Attempts {
         };
         commit::send_commits(&self.link, &groups);
         Ok(Ending::Committed(replies))
+    }
+
+    /// The time of the commands: the latest of this node and of the leaders that have granted their locks. A range files ids by
+    /// their day, and a node that has just started may be days behind.
+    fn time_of(&self, granted: &[Granted]) -> u64 {
+        let grants = granted.iter().filter_map(|own| Grant::split(&own.answer));
+        let grants = grants.filter(|_| !machine::mutant!("growing.coordinator_stamps_alone"));
+        grants.map(|(grant, _)| grant.time_ms).fold(self.context.wall_ms.get(), u64::max)
     }
 
     /// The claim and the needs for each range. It checks its part of each call, and then recalls that call's id.
