@@ -166,12 +166,14 @@ fn whatever_befalls_a_kind_of_file_a_node_has_all_keys_or_refuses_and_keeps_its_
     cluster.stop(1).expect("it ends");
     in_directory(&cluster, 1, "cp -a . ../whole");
     let (data, mut random, mut wrong) = (cluster.data(1), fastrand::Rng::with_seed(75), Vec::new());
-    for (kind, mishap) in (0..testkit::needs::size(1, 4))
-        .flat_map(|_| KINDS)
-        .flat_map(|kind| MISHAPS.map(|mishap| (kind, mishap)))
-    {
-        let (shard, some) =
-            (["0", "1", "?"][random.usize(..3)], ["cat", "head -1", "tail -1"][random.usize(..3)]);
+    let mut draw = |kind, mishap| {
+        (kind, mishap, ["0", "1", "?"][random.usize(..3)], ["cat", "head -1", "tail -1"][random.usize(..3)])
+    };
+    let kinds = (0..testkit::needs::size(1, 4)).flat_map(|_| KINDS);
+    let drawn = kinds.flat_map(|kind| MISHAPS.map(|mishap| draw(kind, mishap)));
+    // The log then goes on in another file, and only its entries are lost.
+    let last_file = ("shard-00$s/log/*", "gzip -1 $f", "1", "tail -1");
+    for (kind, mishap, shard, some) in drawn.chain([last_file]) {
         let line = format!(
             "s={shard}; ls -d {kind} || exit 1; for f in $(ls -d {kind} | {some}); do {mishap}; done"
         );

@@ -14,7 +14,7 @@ use crate::data_dir::MachineId;
 pub struct Reading {
     /// What is damaged or missing is named and left out, and not refused.
     pub salvages: bool,
-    /// Files that a start needs are verified, even if a restore does not need them.
+    /// Files that a start needs are verified, and lost entries are refused, even if a restore can go without them.
     pub checks: bool,
     /// Where the logs end early.
     pub before: Option<Cut>,

@@ -198,6 +198,9 @@ impl Offer {
     }
 
     fn add_logged(&mut self, log: &Inspection, folder: &Path, reading: &Reading) -> Result<(), BackupError> {
+        if reading.checks && log.recovered().groups.iter().any(|group| group.is_lost) {
+            self.bear(reading, log.recovered().losses.first().map(damaged).map_or(Ok(()), Err))?;
+        }
         self.notes.extend(
             log.recovered().lost.iter().map(|lost| format!("damaged on this node, and not restored: {lost}")),
         );

@@ -43,7 +43,7 @@ pub use machine::MachineId;
 pub(crate) use opening::read_passwords;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
 pub use opening::{check_files, is_new, shards_of, system_random};
-pub(crate) use peers::has_peers;
+pub use peers::has_peers;
 pub use record::RECORD_BYTES_MAX;
 pub(crate) use resharding::{change_shards, is_half_changed, resharded_after};
 pub(crate) use restoring::Restoring;

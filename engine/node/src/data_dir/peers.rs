@@ -30,8 +30,8 @@ fn as_formed(record: &[u8]) -> Option<(u64, bool)> {
     Cluster::decode(record).ok().map(|Cluster { roster, .. }| (roster.version, roster.members.len() > 1))
 }
 
-/// [`DataDir::has_peers`] of a directory that is not open.
-pub(crate) fn has_peers(dir: &Path) -> bool {
+/// Whether the node of a directory that is not open had peers when it last knew its members.
+pub fn has_peers(dir: &Path) -> bool {
     let formed = || as_formed(&super::record::read_record(dir).ok()??.1);
     read(dir).ok().flatten().or_else(formed).is_none_or(|(_, has_peers)| has_peers)
 }

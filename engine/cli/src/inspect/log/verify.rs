@@ -1,5 +1,6 @@
 //! `ringraft log verify`
 
+use node::data_dir::has_peers;
 use raftlog::inspect::{Damage, Said, Verified};
 use raftlog::{Loss, Lost, Recovered};
 use serde::Serialize;
@@ -19,7 +20,7 @@ struct Shard {
     damaged: Vec<Place>,
     /// Where batches that count cannot be read at all.
     unreadable: Vec<Hole>,
-    /// The groups that lost entries, which their peers have.
+    /// The groups that lost entries.
     lost_groups: Vec<u32>,
     /// The lost entries.
     lost: Vec<Range>,
@@ -150,6 +151,7 @@ pub(super) fn run(of: &Of) -> Result<(), Failure> {
     if of.json {
         output::print_json(&shards)?;
     } else {
+        let holders = if has_peers(stopped.dir) { "its peers have" } else { "no other node has" };
         for shard in &shards {
             shard.damaged.iter().try_for_each(|place| place.show(shard.shard))?;
             for hole in &shard.unreadable {
@@ -157,7 +159,7 @@ pub(super) fn run(of: &Of) -> Result<(), Failure> {
                 output::print(format!("shard {}: {file} at byte {offset}: {what}", shard.shard))?;
             }
             for range in &shard.lost {
-                output::print(format!("shard {}: lost, its peers have them: {}", shard.shard, range.said))?;
+                output::print(format!("shard {}: lost, {holders} them: {}", shard.shard, range.said))?;
             }
             output::print(format!(
                 "shard {}: {} batches, {} records, {} bytes: {}",
