@@ -107,7 +107,8 @@ impl World {
         all
     }
 
-    /// The time that nodes without a block cache need for the entries that they have not applied yet, and for the last reads.
+    /// The time that nodes without a block cache need for the entries that they have not applied yet, for a program's open calls,
+    /// and for the last reads.
     fn uncached_us(&mut self) -> u64 {
         if self.profile.mapped_bytes_max > 0 {
             return 0;
@@ -119,8 +120,8 @@ impl World {
             rafts.map(|raft| raft.last().0.saturating_sub(raft.applied_index().0)).sum()
         };
         let entries = self.machines.iter_mut().filter_map(|machine| machine.running()).map(unapplied).max();
-        let reads =
-            entries.unwrap_or(0) * UNCACHED_ENTRY_READS + self.clients.keys_to_read() * UNCACHED_KEY_READS;
+        let entries = entries.unwrap_or(0) + self.embedder.open_calls();
+        let reads = entries * UNCACHED_ENTRY_READS + self.clients.keys_to_read() * UNCACHED_KEY_READS;
         reads * self.profile.timing.read_us
     }
 

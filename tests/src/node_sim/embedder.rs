@@ -159,6 +159,13 @@ pub struct Embedder {
     states: BTreeMap<GroupId, Vec<State>>,
 }
 
+impl Embedder {
+    /// The number of its calls without an answer. They wait beyond their deadline while their group makes progress.
+    pub fn open_calls(&self) -> u64 {
+        self.calls.len() as u64
+    }
+}
+
 impl World {
     /// Lets the program begin.
     pub fn begin_embedder(&mut self) {
