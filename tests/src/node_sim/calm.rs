@@ -8,6 +8,7 @@ use super::machine::Process;
 use super::operator::Errand;
 use super::world::{Happening, World};
 use crate::core_sim::violation::require;
+use crate::spanning::FILLED_BYTES;
 
 /// Within this a healed cluster serves again, all requests are answered, and all replicas are alike.
 const CALM_US: u64 = 60_000_000;
@@ -125,9 +126,18 @@ impl World {
         reads * self.profile.timing.read_us
     }
 
+    /// The bytes that the open transactions of a spanning life may still write. Each may fill a list, and they take turns.
+    fn filled_bytes(&mut self) -> usize {
+        if self.profile.spanning_clients == 0 {
+            return 0;
+        }
+        let open = self.leftovers().into_iter().filter(|(_, what, _)| *what == "transactions");
+        open.map(|(.., count)| count * FILLED_BYTES).sum()
+    }
+
     fn wait_for_rest(&mut self, after: &str) {
         // A request in thousands of tiny pieces can be on its way long after its client has given up.
-        let pieces = self.typed.longest_bytes / self.profile.entry_bytes_max;
+        let pieces = (self.typed.longest_bytes + self.filled_bytes()) / self.profile.entry_bytes_max;
         let (began_us, calm_us) = (self.now_us, CALM_US + pieces as u64 * PIECE_US + self.uncached_us());
         let until_us = began_us + calm_us;
         while let Some(why) = self.unrest() {

@@ -9,6 +9,9 @@ pub(super) type Judge = fn(&Value) -> bool;
 /// The accounts, whose sum is 0.
 pub const ACCOUNTS: [&str; 5] = ["account0", "account1", "account2", "account3", "account4"];
 
+/// About the bytes of a list that `fill` makes.
+pub const FILLED_BYTES: usize = 12_000;
+
 /// Defines `fill`, which makes a list with parts, and `whole`, which reads all of one.
 const LISTS: &str = "local function fill(key) for n = 1, 30 do redis.call('rpush', key, n .. string.rep('x', 400)) end end \
     local function whole(key) return #table.concat(redis.call('lrange', key, 0, -1)) == 12051 end ";

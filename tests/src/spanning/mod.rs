@@ -12,7 +12,7 @@ use testkit::client::{Value, encode};
 
 use crate::checkers::serial::{self, Access, End, Transaction};
 use invariants::Judge;
-pub use invariants::{ACCOUNTS, is_balanced};
+pub use invariants::{ACCOUNTS, FILLED_BYTES, is_balanced};
 
 /// The appends after which a key is left for a new one, on average.
 const APPENDS_PER_KEY: u64 = 24;
