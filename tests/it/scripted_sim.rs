@@ -650,6 +650,11 @@ fn crossed_transactions_end_at_once() {
 }
 
 #[test]
+fn a_lock_waits_for_room_beside_a_parked_request() {
+    on_many_seeds(race_scripts::a_lock_waits_for_room_beside_a_parked_request);
+}
+
+#[test]
 fn a_locked_key_does_not_expire() {
     on_many_seeds(race_scripts::a_locked_key_does_not_expire);
 }

@@ -260,6 +260,28 @@ pub fn crossed_transactions_end_at_once(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A Lock is granted while its leader's log has no room, and a parked request waits for that grant. Its transaction takes effect.
+///
+/// The `MGET` is parked behind the transaction of machine 0. Then the log fills up, and the Lock of machine 1 arrives over the slower link.
+pub fn a_lock_waits_for_room_beside_a_parked_request(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    reset(&mut script);
+    script.lead_group(GroupId(4), 2); // the group of the key `a`, whose writes fill the log
+    slow(&mut script, &[(0, 2, 100 * MS), (1, 2, 180 * MS)]);
+    script.send_aside(0, COUNT);
+    script.send_aside(1, r#"EVAL "redis.call('incr',KEYS[1]) redis.call('incr',KEYS[2])" 2 {c}late {d}late"#);
+    script.pass(125 * MS);
+    script.send_aside(2, "MGET d {d}late");
+    script.slow_log(2, 300 * MS);
+    let value = "x".repeat(40_000);
+    (0..8).for_each(|number| script.send_aside(2, &format!("SET {{a}}{number} {value}")));
+    script.pass(1500 * MS);
+    let counts = settled(&mut script);
+    let late = ["GET {c}late", "GET {d}late"].map(|line| number(&ask(&mut script, 0, line)));
+    script.claim([counts, late] == [[1, 1]; 2], &format!("the transactions leave {counts:?} and {late:?}"));
+    script.end();
+}
+
 /// A large value whose deadline passes under the lock of a transaction that takes that deadline away stays whole.
 pub fn a_locked_key_does_not_expire(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);

@@ -49,8 +49,11 @@ impl<D: Disk> Intake<'_, D> {
                 }
             };
             taken += count + usize::from(goes_on);
+            // A held request leaves the wake for later. A transaction's first Lock ends its earlier grant at each offer, which
+            // would wake the parked requests again and again.
+            let may_wake = goes_on || runtime::mutant!("locks.held_lock_wakes");
             let replica = &mut self.groups[number];
-            if replica.machine().with_locks(|locks| locks.take_wake()) == Some(true) {
+            if may_wake && replica.machine().with_locks(|locks| locks.take_wake()) == Some(true) {
                 replica.parked().wake();
             }
             if !goes_on || !replica.has_open_locks() {

@@ -35,6 +35,9 @@ use crate::shard::turn::Turn;
 /// Groups whose log state is prefetched at once: about the reads that a processor has in flight.
 const PREFETCHED_GROUPS: usize = 16;
 
+/// In tests, this many offers of a group's held requests in a row count as an endless loop.
+const OFFERS_MAX: u64 = 1_000_000;
+
 /// Takes requests for the groups of a shard. It borrows all that a request may reach before it is in the log.
 pub(crate) struct Intake<'t, D: Disk> {
     pub(crate) turn: &'t mut Turn,
@@ -228,7 +231,8 @@ impl<D: Disk> Intake<'_, D> {
             None if router.forwarded().is_empty() => {}
             None => _ = router.settle(EntryId::ZERO, &mut self.turn.answers),
         }
-        loop {
+        for offers in 0_u64.. {
+            runtime::assert_in_tests!(offers < OFFERS_MAX, "the offers of held requests come to an end");
             replica.iter_mut().for_each(|replica| replica.hold_woken(router));
             if !router.has_waiting() {
                 return;
