@@ -1163,6 +1163,11 @@ fn bundles_of_scripts_starve_no_request() {
 }
 
 #[test]
+fn requests_wait_for_a_long_round() {
+    on_many_seeds(bundle_scripts::requests_wait_for_a_long_round);
+}
+
+#[test]
 fn cold_calls_hold_up_only_their_program() {
     on_many_seeds(cold_keys::cold_calls_hold_up_only_their_program);
 }

@@ -3,6 +3,7 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
+use super::long_work::LONG_US;
 use super::moving_scripts;
 use super::profile::Profile;
 use super::script::Script;
@@ -241,5 +242,29 @@ pub fn bundles_of_scripts_starve_no_request(mut random: Rng, trace: Trace) {
     let passed = script.replies(1).pop().and_then(|count| count.text()?.parse::<u32>().ok());
     script.claim(passed.is_some_and(|count| count <= 20), &format!("{passed:?} scripts have come first"));
     script.pass(5000 * MS);
+    script.end();
+}
+
+/// A worker needs longer than a deadline to apply a write, or to decide a script. Both get their answers at any node, and so do
+/// the writes of other connections that wait meanwhile.
+pub fn requests_wait_for_a_long_round(mut random: Rng, trace: Trace) {
+    let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 200);
+    script.until_done(0, "CONFIG SET busy-reply-threshold 60000");
+    let members = Vec::from_iter((0..1000).map(|number| format!("m{number}"))).join(" ");
+    let (plain, scripted) = ("SADD", "EVAL \"return redis.call('SADD',KEYS[1],unpack(ARGV))\" 1");
+    for (count, (command, machine)) in (1..).zip([(plain, 0), (plain, 1), (scripted, 0), (scripted, 1)]) {
+        script.pass(10_000 * MS); // the shards make bundles again
+        runtime::probe::take_marks();
+        let began_us = script.now_us();
+        script.send(machine, &[format!("{command} s{count} {members}")]);
+        script.pass(100 * MS);
+        script.claim(runtime::probe::take_marks().contains_key("round.forked"), "no round has begun");
+        (0..2).for_each(|other| script.send_aside(other, "INCR n"));
+        let (replies, took_us) = (script.replies(1), script.now_us() - began_us);
+        script.claim(replies == [Value::Integer(1000)], &format!("work {count} gives {replies:?}"));
+        script.claim(took_us > LONG_US, &format!("work {count} is meant to be long, and took {took_us} us"));
+        script.pass(500 * MS);
+        claim_reply(&mut script, 0, "INCRBY n 0", &Value::Integer(2 * count));
+    }
     script.end();
 }

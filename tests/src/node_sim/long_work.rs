@@ -11,7 +11,7 @@ use crate::core_sim::trace::Trace;
 /// The members of the set, and the calls of the script.
 const COUNT: i64 = 1000;
 /// Longer than a request's deadline, with the grace of a node that has passed it on.
-const LONG_US: u64 = 3_200_000;
+pub(super) const LONG_US: u64 = 3_200_000;
 
 /// Three nodes on which a thousand elements take seconds.
 fn three_slow(random: &mut Rng, trace: Trace) -> Script {

@@ -41,6 +41,8 @@ pub(crate) enum ShardMessage {
     Compacted(StepId, StepResult),
     /// A share of a round, for this shard to run.
     Share(ShareId, Box<dyn Share>),
+    /// A share of one of this shard's rounds does long work, and has just run a slice.
+    ShareWorks(ShareId),
     /// A share of one of this shard's rounds comes back.
     RanShare(RanShare),
     /// A call through the library.

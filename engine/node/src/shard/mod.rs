@@ -496,7 +496,9 @@ impl<D: Disk> Shard<D> {
             ShardMessage::Compacted(id, result) => {
                 store.finish_job(turn, log, peers, groups, StoreJob::stepped(id, result))
             }
-            ShardMessage::Share(..) | ShardMessage::RanShare(_) => unreachable!("the turn takes these first"),
+            ShardMessage::Share(..) | ShardMessage::ShareWorks(_) | ShardMessage::RanShare(_) => {
+                unreachable!("the turn takes these first")
+            }
             ShardMessage::TakeSnapshots => store.checkpoint_all(turn, log, groups),
             ShardMessage::Mesh(shards) => {
                 turn.mesh.connect(shards);

@@ -1,19 +1,28 @@
 //! A shard's part in [rounds](crate::app::rounds): it runs the shares that it has got, and joins its own rounds.
 
+use std::time::Duration;
+
 use runtime::Disk;
 
 use super::Shard;
-use super::message::{RanShare, ShardMessage};
+use super::message::{RanShare, ShardMessage, ShareId};
+
+/// A share counts as long work from this running time on. Those of a full round pause too, and must not keep a leader from moving.
+const LONG_SHARE: Duration = Duration::from_millis(100);
 
 impl<D: Disk> Shard<D> {
     /// Takes the messages of rounds, and brings the rounds as far as they can come.
     #[inline(never)]
     pub(super) fn advance_rounds(&mut self, messages: &mut Vec<ShardMessage>) {
-        for message in messages
-            .extract_if(.., |message| matches!(message, ShardMessage::Share(..) | ShardMessage::RanShare(_)))
-        {
+        for message in messages.extract_if(.., |message| {
+            matches!(
+                message,
+                ShardMessage::Share(..) | ShardMessage::ShareWorks(_) | ShardMessage::RanShare(_)
+            )
+        }) {
             match message {
                 ShardMessage::Share(id, share) => self.turn.send_share(self.turn.shard, id, share),
+                ShardMessage::ShareWorks(id) => self.tell_owner_of_work(id),
                 ShardMessage::RanShare(ran) => self.return_share(ran),
                 _ => unreachable!("the others stay"),
             }
@@ -24,6 +33,9 @@ impl<D: Disk> Shard<D> {
         for mut running in std::mem::take(&mut self.turn.shares) {
             let (began, share) = (self.turn.read_clock(), running.task.resume());
             running.took += self.turn.read_clock().saturating_sub(began);
+            if running.took >= LONG_SHARE && !runtime::mutant!("round.counts_against_deadline") {
+                self.tell_owner_of_work(running.id);
+            }
             let Some(share) = share else {
                 self.turn.shares.push(running);
                 continue;
@@ -38,6 +50,17 @@ impl<D: Disk> Shard<D> {
         self.turn.pulse.begin_turn();
         self.applier().join_rounds().into_iter().for_each(|bytes| self.store.count_applied(bytes));
         self.route_outputs();
+    }
+
+    /// Has the requests of a share's group wait. The worker says so at each slice, so one that hangs holds no request for ever.
+    fn tell_owner_of_work(&mut self, id: ShareId) {
+        match id.owner {
+            owner if owner == self.turn.shard => {
+                let now = self.turn.read_clock();
+                self.applier().note_work(id.replica, now);
+            }
+            owner => self.turn.mesh.send(owner, ShardMessage::ShareWorks(id)),
+        }
     }
 
     fn return_share(&mut self, ran: RanShare) {

@@ -6,7 +6,7 @@
 //! Time that a group spends on long work does not count against its requests: they fail only after a whole deadline
 //! without such work. A leader tells the other nodes of its work, for the requests that they have forwarded.
 
-use raft::{GroupId, NodeId};
+use raft::{GroupId, NodeId, Time};
 use runtime::Disk;
 use smallvec::SmallVec;
 
@@ -72,20 +72,22 @@ impl<D: Disk> Applier<'_, D> {
 
     /// Runs a slice of a replica's task. If that ends it, returns the bytes of the entry that it applied.
     fn resume_task(&mut self, number: usize) -> Option<u64> {
-        if !self.groups.worked.contains(&number) {
-            self.groups.worked.push(number);
-        }
-        let replica = &mut self.groups.replicas[number];
-        let (bytes, now) = replica.resume_task(self.turn);
-        self.groups
-            .hosted
-            .get_mut(replica.group())
-            .into_iter()
-            .for_each(|group| group.router.note_work(now, self.turn));
-        if bytes.is_some() && replica.needs_blocks() {
+        let (bytes, now) = self.groups.replicas[number].resume_task(self.turn);
+        self.note_work(number, now);
+        if bytes.is_some() && self.groups[number].needs_blocks() {
             self.groups.outputs.push_back(Output::NeedsBlocks(number));
         }
         bytes
+    }
+
+    /// Notes that a replica does long work at `now`, in a task or in a share of its round.
+    pub(crate) fn note_work(&mut self, number: usize, now: Time) {
+        if !self.groups.worked.contains(&number) {
+            self.groups.worked.push(number);
+        }
+        if let Some(group) = self.groups.hosted.get_mut(self.groups.replicas[number].group()) {
+            group.router.note_work(now, self.turn);
+        }
     }
 
     /// Counts a flush as long work of the leaders whose committed entries or slowed writers wait for it.
