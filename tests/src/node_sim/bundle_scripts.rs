@@ -31,6 +31,11 @@ fn begin_with(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile))
     script
 }
 
+/// So many different words.
+fn members(count: usize) -> String {
+    Vec::from_iter((0..count).map(|number| format!("m{number}"))).join(" ")
+}
+
 fn claim_reply(script: &mut Script, machine: usize, line: &str, expected: &Value) {
     let seen = script.ask_at_once(machine, line);
     script.claim(seen.as_ref() == Some(expected), &format!("{line} gives {seen:?}"));
@@ -78,9 +83,7 @@ pub fn bundles_keep_their_times(mut random: Rng, trace: Trace) {
 pub fn partitions_draw_alike_on_all_replicas(mut random: Rng, trace: Trace) {
     let mut script = begin(&mut random, trace);
     let (members, each) =
-        (Vec::from_iter((0..200).map(|number| format!("m{number}"))).join(" "), |shape: &str| {
-            Vec::from_iter((0..8).map(|set| shape.replace('#', &set.to_string())))
-        });
+        (members(200), |shape: &str| Vec::from_iter((0..8).map(|set| shape.replace('#', &set.to_string()))));
     script.pipeline(0, &each(&format!("SADD s# {members}")));
     for step in 0..3 {
         script.pipeline(0, &[vec!["SPOP s0".to_owned(); 5], each("SPOP s#")].concat());
@@ -163,7 +166,7 @@ pub fn a_split_loses_no_write_of_a_bundle(mut random: Rng, trace: Trace) {
 /// A script that leaves its partition, draws a number or publishes runs alone, and takes effect once.
 pub fn unfit_scripts_leave_their_bundles(mut random: Rng, trace: Trace) {
     let mut script = begin(&mut random, trace);
-    let members = Vec::from_iter((0..100).map(|number| format!("m{number}"))).join(" ");
+    let members = members(100);
     script.pipeline(0, &["a", "b"].map(|set| format!("SADD {set} {members}")));
     for (machine, count) in [(0, 1), (1, 2), (0, 3)] {
         let stray = "EVAL \"redis.call('INCR',KEYS[1]) return redis.call('INCR','far')\" 1 near";
@@ -250,7 +253,7 @@ pub fn bundles_of_scripts_starve_no_request(mut random: Rng, trace: Trace) {
 pub fn requests_wait_for_a_long_round(mut random: Rng, trace: Trace) {
     let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 200);
     script.until_done(0, "CONFIG SET busy-reply-threshold 60000");
-    let members = Vec::from_iter((0..1000).map(|number| format!("m{number}"))).join(" ");
+    let members = members(1000);
     let (plain, scripted) = ("SADD", "EVAL \"return redis.call('SADD',KEYS[1],unpack(ARGV))\" 1");
     for (count, (command, machine)) in (1..).zip([(plain, 0), (plain, 1), (scripted, 0), (scripted, 1)]) {
         script.pass(10_000 * MS); // the shards make bundles again

@@ -7,7 +7,8 @@ use runtime::Disk;
 use super::Shard;
 use super::message::{RanShare, ShardMessage, ShareId};
 
-/// A share counts as long work from this running time on. Those of a full round pause too, and must not keep a leader from moving.
+/// A share counts as long work once it has been at its worker for this time, or for a quarter of a deadline. The shares of a full
+/// round pause too, and must not keep a leader from moving.
 const LONG_SHARE: Duration = Duration::from_millis(100);
 
 impl<D: Disk> Shard<D> {
@@ -30,10 +31,13 @@ impl<D: Disk> Shard<D> {
         if self.turn.shares.is_empty() && !self.groups.has_rounds() {
             return;
         }
+        let long = LONG_SHARE.min(Duration::from_micros(self.turn.settings.deadline_us / 4));
         for mut running in std::mem::take(&mut self.turn.shares) {
             let (began, share) = (self.turn.read_clock(), running.task.resume());
-            running.took += self.turn.read_clock().saturating_sub(began);
-            if running.took >= LONG_SHARE && !runtime::mutant!("round.counts_against_deadline") {
+            let now = self.turn.read_clock();
+            running.took += now.saturating_sub(began);
+            if now.saturating_sub(running.since) >= long && !runtime::mutant!("round.counts_against_deadline")
+            {
                 self.tell_owner_of_work(running.id);
             }
             let Some(share) = share else {

@@ -31,6 +31,8 @@ pub(crate) type Clock = Rc<dyn Fn() -> Time>;
 pub(super) struct RunningShare {
     pub(super) id: ShareId,
     pub(super) task: Task<Result<Box<dyn Share>, String>>,
+    /// When it has come to this shard.
+    pub(super) since: Time,
     /// The time for which the task has run.
     pub(super) took: Duration,
 }
@@ -115,7 +117,7 @@ impl Turn {
         if worker == self.shard {
             let cache = Rc::clone(&self.worker_cache);
             let task = self.pulse.task(move || snapshot::caught(|| share.run(&cache)).map(|()| share));
-            self.shares.push(RunningShare { id, task, took: Duration::ZERO });
+            self.shares.push(RunningShare { id, task, since: self.now, took: Duration::ZERO });
         } else {
             self.mesh.send(worker, ShardMessage::Share(id, share));
         }

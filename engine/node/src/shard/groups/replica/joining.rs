@@ -7,6 +7,7 @@ use snapshot::NotYet;
 
 use super::Replica;
 use super::task::Ended;
+use super::working::log_if_long;
 use crate::app::bundle::BundleAnswer;
 use crate::app::{Pass, Ran};
 use crate::base::health::Doing;
@@ -32,9 +33,15 @@ impl Replica {
     pub(crate) fn take_share(&mut self, RanShare { id, share, took }: RanShare) {
         let round = self.round.as_mut().expect("a round lasts until its shares are back");
         round.away -= 1;
-        if !round.entries.is_empty() {
-            self.unflushed.add_work(took);
-        }
+        let doing = match round.entries.first() {
+            Some(first) => {
+                self.unflushed.add_work(took);
+                Doing::Applying(self.group, first.index)
+            }
+            None if round.undecided.is_some() => Doing::Deciding(self.group),
+            None => Doing::Reading(self.group),
+        };
+        log_if_long(doing, took);
         match (share, round.machine.as_mut().expect("a round with shares has the machine")) {
             (Ok(share), _) => round.shares[id.place] = Some(share),
             (Err(panic), machine) => machine.set_stopped(

@@ -12,8 +12,14 @@ use super::task::{self, Ended, Worker};
 use crate::base::health::Doing;
 use crate::shard::turn::Turn;
 
-/// A task that takes longer than this is logged.
+/// A task or a share that takes longer than this is logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) fn log_if_long(doing: Doing, took: Duration) {
+    if took >= LOGGED_AFTER {
+        tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
+    }
+}
 
 impl Replica {
     /// Whether a paused task or a round has its machine.
@@ -69,9 +75,7 @@ impl Replica {
         let Some(worker) = ended else { return (None, now) };
         self.task = TaskState::Ended;
         let took = now.saturating_sub(since);
-        if took >= LOGGED_AFTER {
-            tracing::warn!(?took, "{doing} took long, and the group's other requests waited");
-        }
+        log_if_long(doing, took);
         let before = self.unflushed.bytes();
         if let Some(ended) = self.give_back(worker) {
             self.end_task(ended, &mut turn.answers);
