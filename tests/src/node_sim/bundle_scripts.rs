@@ -31,7 +31,7 @@ fn begin_with(random: &mut Rng, trace: Trace, change: impl FnOnce(&mut Profile))
     script
 }
 
-/// So many different words.
+/// The names of `count` set members, separated by spaces: `m0 m1 ...`.
 fn members(count: usize) -> String {
     Vec::from_iter((0..count).map(|number| format!("m{number}"))).join(" ")
 }

@@ -7,8 +7,8 @@ use runtime::Disk;
 use super::Shard;
 use super::message::{RanShare, ShardMessage, ShareId};
 
-/// A share counts as long work once it has been at its worker for this time, or for a quarter of a deadline. The shares of a full
-/// round pause too, and must not keep a leader from moving.
+/// The age from which a share counts as long work, unless a quarter of the deadline is less. Long work keeps a leader from moving,
+/// so the shares of an ordinary round must stay below it.
 const LONG_SHARE: Duration = Duration::from_millis(100);
 
 impl<D: Disk> Shard<D> {

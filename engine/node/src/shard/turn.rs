@@ -31,7 +31,7 @@ pub(crate) type Clock = Rc<dyn Fn() -> Time>;
 pub(super) struct RunningShare {
     pub(super) id: ShareId,
     pub(super) task: Task<Result<Box<dyn Share>, String>>,
-    /// When it has come to this shard.
+    /// The time at which the share has arrived at this shard.
     pub(super) since: Time,
     /// The time for which the task has run.
     pub(super) took: Duration,
