@@ -1168,6 +1168,21 @@ fn requests_wait_for_a_long_round() {
 }
 
 #[test]
+fn a_long_round_outlasts_a_short_deadline() {
+    on_many_seeds(bundle_scripts::a_long_round_outlasts_a_short_deadline);
+}
+
+#[test]
+fn a_long_round_is_logged() {
+    let trace = Trace::aloud(usize::MAX);
+    run::script(0, &trace, bundle_scripts::a_worker_applies_a_long_write).unwrap();
+    let text = trace.text();
+    let warnings = Vec::from_iter(text.lines().filter(|line| line.contains("machine 0: WARN")));
+    let is_expected = |line: &str| line.contains("applying the log of group 1") && line.contains("took long");
+    assert!(matches!(warnings[..], [line] if is_expected(line)), "{warnings:#?}");
+}
+
+#[test]
 fn cold_calls_hold_up_only_their_program() {
     on_many_seeds(cold_keys::cold_calls_hold_up_only_their_program);
 }

@@ -248,14 +248,28 @@ pub fn bundles_of_scripts_starve_no_request(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A worker needs longer than a deadline to apply a write, or to decide a script. Both get their answers at any node, and so do
-/// the writes of other connections that wait meanwhile.
-pub fn requests_wait_for_a_long_round(mut random: Rng, trace: Trace) {
-    let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 200);
+/// A write or a script begins in a round, and needs longer than a deadline. Both get their answers at any node, and so do the writes
+/// of other connections that wait meanwhile. A worker applies the first write, while the owner may take the later work over.
+pub fn requests_wait_for_a_long_round(random: Rng, trace: Trace) {
+    wait_for_long_rounds(random, trace, |_| {});
+}
+
+/// The same with a deadline that ends before a share is 100 ms old.
+pub fn a_long_round_outlasts_a_short_deadline(random: Rng, trace: Trace) {
+    wait_for_long_rounds(random, trace, |profile| profile.deadline_us = 80 * MS);
+}
+
+fn wait_for_long_rounds(mut random: Rng, trace: Trace, change: impl FnOnce(&mut Profile)) {
+    let mut script = begin_with(&mut random, trace, |profile| {
+        profile.work_unit_us = 200;
+        change(profile);
+    });
     script.until_done(0, "CONFIG SET busy-reply-threshold 60000");
     let members = members(1000);
     let (plain, scripted) = ("SADD", "EVAL \"return redis.call('SADD',KEYS[1],unpack(ARGV))\" 1");
-    for (count, (command, machine)) in (1..).zip([(plain, 0), (plain, 1), (scripted, 0), (scripted, 1)]) {
+    let first = random.usize(..2);
+    let works = [(plain, first), (plain, 1 - first), (scripted, 0), (scripted, 1)];
+    for (count, (command, machine)) in (1..).zip(works) {
         script.pass(10_000 * MS); // the shards make bundles again
         runtime::probe::take_marks();
         let began_us = script.now_us();
@@ -269,5 +283,20 @@ pub fn requests_wait_for_a_long_round(mut random: Rng, trace: Trace) {
         script.pass(500 * MS);
         claim_reply(&mut script, 0, "INCRBY n 0", &Value::Integer(2 * count));
     }
+    script.end();
+}
+
+/// A worker of machine 0 needs seconds for one write, and leaves nothing to the owner.
+pub fn a_worker_applies_a_long_write(mut random: Rng, trace: Trace) {
+    let mut script = begin_with(&mut random, trace, |profile| profile.work_unit_us = 200);
+    let applied_by_workers = |script: &mut Script| -> u64 {
+        let directory = script.world.machines[0].running().expect("nothing stops it").directory();
+        (0..3).map(|shard| directory.metrics(shard).round_commands_total.get()).sum()
+    };
+    let before = applied_by_workers(&mut script);
+    let replies = script.pipeline(0, &[format!("SADD s {}", members(1000))]);
+    script.claim(replies == [Value::Integer(1000)], &format!("the write gives {replies:?}"));
+    let count = applied_by_workers(&mut script) - before;
+    script.claim(count == 1, &format!("the workers have applied {count} commands"));
     script.end();
 }
