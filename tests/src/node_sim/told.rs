@@ -32,6 +32,8 @@ pub fn listen<T>(trace: &Trace, life: impl FnOnce() -> T) -> T {
     }
     // A trace stays on its thread; so does this subscriber, which is the default of this thread alone.
     LISTENER.with_borrow_mut(|listener| *listener = trace.clone());
+    // A second subscriber. With only one, `tracing` turns a log line off for all threads if a thread without it comes there first.
+    let _second = tracing::Dispatch::new(Listener);
     tracing::subscriber::with_default(Listener, life)
 }
 
