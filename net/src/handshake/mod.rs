@@ -24,7 +24,7 @@ pub use crate::wire::{
 pub const FORMAT_VERSION: u16 = 1;
 
 /// The newest version that this program speaks.
-pub const FORMAT_VERSION_NEWEST: u16 = 4;
+pub const FORMAT_VERSION_NEWEST: u16 = 5;
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
