@@ -37,6 +37,19 @@ fn is_passing(error: Errno, repeated: &mut u32) -> bool {
     matches!(error, Errno::INTR | Errno::AGAIN) && *repeated <= REPEATED_MAX
 }
 
+/// The outcome of a write of `bytes` and of the sync that is linked to it: the bytes written.
+fn linked_outcome(bytes: usize, write: Result<u32, Errno>, sync: Result<u32, Errno>) -> Result<u32, Errno> {
+    let written = write?;
+    match sync {
+        Ok(_) => Ok(written),
+        // A short write cancels its sync. The sync behind the write of the rest covers both.
+        Err(Errno::CANCELED) if (written as usize) < bytes => Ok(written),
+        // Linux also cancels a sync when it cannot start a worker thread, so the pair is repeated.
+        Err(Errno::CANCELED) => Err(Errno::AGAIN),
+        Err(error) => Err(error),
+    }
+}
+
 /// How [`File::write_durable`] makes a write durable. Which one is faster depends on the device and the file system:
 /// see [`RealDisk::probe`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -299,12 +312,7 @@ impl RealFile {
         self.begin_large(bytes);
         let (result, _) = write.await;
         let (synced, _) = sync.await;
-        match (result, synced) {
-            // The write failed, or was short: then the caller goes on with the rest, and syncs all at the end.
-            (result, Ok(_) | Err(Errno::CANCELED)) => result,
-            (Ok(_), Err(error)) => Err(error),
-            (Err(error), Err(_)) => Err(error),
-        }
+        linked_outcome(bytes, result, synced)
     }
 
     async fn write(&self, offset: u64, data: Buffer, how: Option<SyncMode>) -> io::Result<()> {
@@ -419,5 +427,20 @@ impl File for RealFile {
 impl fmt::Debug for RealFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RealFile({}, {} bytes)", self.inner.path.display(), self.file_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_write_is_done_only_with_its_sync() {
+        let cancelled = Err(Errno::CANCELED);
+        assert_eq!(linked_outcome(8192, Ok(8192), Ok(0)), Ok(8192));
+        assert_eq!(linked_outcome(8192, Ok(8192), cancelled), Err(Errno::AGAIN));
+        assert_eq!(linked_outcome(8192, Ok(8192), Err(Errno::IO)), Err(Errno::IO));
+        assert_eq!(linked_outcome(8192, Ok(4096), cancelled), Ok(4096));
+        assert_eq!(linked_outcome(8192, Err(Errno::NOSPC), cancelled), Err(Errno::NOSPC));
     }
 }

@@ -20,9 +20,14 @@ const FASTER_BY: u32 = 10;
 const FILE_BYTES: u64 = 64 * BLOCK_BYTES as u64;
 const NAME: &str = ".sync-probe";
 
-/// File systems that sync a write with O_DSYNC before they call it done: ext2 to 4, XFS, btrfs, F2FS. One that is served by a program
-/// (FUSE) may ignore the flag, and one that lies over another (overlay) may lie over such a one.
-const HONOURS_DSYNC: [FsWord; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+/// Whether a file system of this type syncs a write with O_DSYNC before it calls the write done. That holds
+/// for ext2 to 4, XFS and F2FS.
+///
+/// A FUSE program may ignore the flag, and an overlay may lie over such a program. On early Linux 6.0, btrfs
+/// could skip the sync of a direct write through io_uring.
+fn honours_dsync(file_system: FsWord) -> bool {
+    matches!(file_system, 0xef53 | 0x5846_5342 | 0xf2f5_2010)
+}
 
 impl RealDisk {
     /// Chooses how writes in `dir` are made durable, and logs the choice. If the file system is known to honour
@@ -35,8 +40,7 @@ impl RealDisk {
     pub async fn probe(&self, dir: &Path) -> io::Result<SyncMode> {
         let honours = {
             let dir = dir.to_owned();
-            blocking(self.ring(), move || Ok(HONOURS_DSYNC.contains(&rustix::fs::statfs(&dir)?.f_type)))
-                .await?
+            blocking(self.ring(), move || Ok(honours_dsync(rustix::fs::statfs(&dir)?.f_type))).await?
         };
         if !honours {
             self.set_sync_mode(SyncMode::LinkedSync);
@@ -86,4 +90,16 @@ impl RealDisk {
 fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_systems_that_can_skip_a_sync_get_fdatasync() {
+        let trusted = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC, libc::F2FS_SUPER_MAGIC];
+        let doubted = [libc::BTRFS_SUPER_MAGIC, libc::FUSE_SUPER_MAGIC, libc::OVERLAYFS_SUPER_MAGIC];
+        assert_eq!((trusted.map(honours_dsync), doubted.map(honours_dsync)), ([true; 3], [false; 3]));
+    }
 }
