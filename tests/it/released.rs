@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use net::steps::{Step, StepAction};
 use ringraft::Level;
-use ringraft_tests::released::{Archive, Contents, FIRST, SECOND, THIRD};
+use ringraft_tests::released::{Archive, Contents, FIRST, FOURTH, SECOND, THIRD};
 use ringraft_tests::steps;
 use serde_json::{Value as Json, json};
 use testkit::client::Client;
@@ -86,7 +86,7 @@ fn check(archives: &[Archive]) {
 /// A log of 0.2.0 among them has entries whose effect depends on that release's limit on replies.
 #[test]
 fn the_archives_of_the_repository_open_whole() {
-    [FIRST, SECOND, THIRD].into_iter().for_each(|release| check(&release.small_archives()));
+    [FIRST, SECOND, THIRD, FOURTH].into_iter().for_each(|release| check(&release.small_archives()));
 }
 
 fn of_third_release(name: &str) -> Archive {
@@ -187,4 +187,12 @@ fn the_large_archives_of_the_third_release_open_whole() {
         return;
     }
     check(&THIRD.large_archives().unwrap_or_default());
+}
+
+#[test]
+fn the_large_archives_of_the_fourth_release_open_whole() {
+    if needs::is_left_to_long_run() {
+        return;
+    }
+    check(&FOURTH.large_archives().unwrap_or_default());
 }

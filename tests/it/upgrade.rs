@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use ringraft_tests::released::{FIRST, Release, SECOND, THIRD};
+use ringraft_tests::released::{FIRST, FOURTH, Release, SECOND, THIRD};
 use ringraft_tests::spanning::threads::Load;
 use ringraft_tests::steps::{self, listed, regroup};
 use ringraft_tests::types::Threads;
@@ -84,6 +84,11 @@ fn a_cluster_of_the_second_release_is_updated_and_goes_back_under_load_with_all_
 #[test]
 fn a_cluster_of_the_third_release_is_updated_and_goes_back_with_splits_and_cross_group_transactions() {
     update(THIRD, Some(1));
+}
+
+#[test]
+fn a_cluster_of_the_fourth_release_is_updated_and_goes_back_with_splits_and_cross_group_transactions() {
+    update(FOURTH, Some(1));
 }
 
 #[test]

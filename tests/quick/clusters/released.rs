@@ -1,11 +1,11 @@
 //! The data of the newest release. `tests/it/released.rs` takes that of all releases through updates and moves.
 
-use ringraft_tests::released::{Archive, THIRD};
+use ringraft_tests::released::{Archive, FOURTH};
 use ringraft_tests::steps::{connect, one_node, restore, start, succeeded, unpacked};
 use testkit::process::{Cluster, data_dir};
 
 fn archive(name: &str) -> Archive {
-    THIRD.small_archives().into_iter().find(|archive| archive.name == name).expect("the repository has it")
+    FOURTH.small_archives().into_iter().find(|archive| archive.name == name).expect("the repository has it")
 }
 
 fn assert_holds(cluster: &Cluster, archive: &Archive) {

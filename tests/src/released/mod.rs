@@ -39,6 +39,8 @@ pub const FIRST: Release = Release { commit: "8625165", level: 1 };
 pub const SECOND: Release = Release { commit: "45888e6", level: 2 };
 /// Release 0.3.0.
 pub const THIRD: Release = Release { commit: "4517b1a", level: 3 };
+/// Release 0.4.0.
+pub const FOURTH: Release = Release { commit: "9156648", level: 4 };
 
 const SMALL_ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
