@@ -3,7 +3,9 @@
 use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
-use ringraft_tests::node_sim::library::{cold_keys, growing, locks, map_transactions, sharing, updates};
+use ringraft_tests::node_sim::library::{
+    cold_keys, growing, lease_times, locks, map_transactions, sharing, updates,
+};
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
@@ -340,6 +342,21 @@ fn the_header_of_a_segment_is_lost() {
 #[test]
 fn entries_are_relocated_before_a_start() {
     on_many_seeds(storage_scripts::entries_are_relocated_before_a_start);
+}
+
+#[test]
+fn delays_do_not_move_the_time() {
+    on_many_seeds(clock_scripts::delays_do_not_move_the_time);
+}
+
+#[test]
+fn a_lease_ends_on_time() {
+    on_many_seeds(lease_times::a_lease_ends_on_time);
+}
+
+#[test]
+fn a_bare_quorum_has_a_clock_that_is_days_behind() {
+    on_many_seeds(clock_scripts::a_bare_quorum_has_a_clock_that_is_days_behind);
 }
 
 #[test]

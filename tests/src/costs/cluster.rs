@@ -290,7 +290,7 @@ impl Cluster {
                 continue;
             }
             disk.advance(now_us);
-            node.set_wall_clock(EPOCH_MS + now_us / 1000);
+            node.set_wall_clock(EPOCH_MS * 1000 + now_us);
             let mut turn =
                 || node.visit(shard, Time(now_us), inputs, &mut actions).expect("a calm node goes on");
             match &mut counted {

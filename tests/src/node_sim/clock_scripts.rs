@@ -1,9 +1,9 @@
-//! Scripts about wrong wall clocks: one alone, or all of them, as behind one wrong time server.
+//! Scripts about time: delayed messages, one wrong wall clock, or all of them, as behind a wrong time server.
 
 use fastrand::Rng;
 use testkit::client::Value;
 
-use super::expiring::WallClock;
+use super::expiring::{Expiring, WallClock};
 use super::script::Script;
 use crate::core_sim::trace::Trace;
 
@@ -96,5 +96,70 @@ pub fn the_first_time_comes_with_the_members(mut random: Rng, trace: Trace) {
         reply == Some(Value::Integer(1)) && took_us < 100_000,
         &format!("EXPIRE gives {reply:?} after {took_us} us"),
     );
+    script.end();
+}
+
+/// Delays all messages to one machine, or all from it, until the clocks have been compared.
+pub(super) fn delay_messages(script: &mut Script, random: &mut Rng) {
+    let (machine, is_inbound, late_us) = (random.usize(..3), random.bool(), random.u64(200_000..400_000));
+    script
+        .world
+        .weather
+        .slow(|from, to| if machine == if is_inbound { to } else { from } { late_us } else { 0 });
+}
+
+/// With true clocks, keys end exactly on time, whatever delays their group's messages and whichever node leads.
+pub fn delays_do_not_move_the_time(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.has_true_clocks, profile.links.lost_per_mille) = (true, 0);
+    });
+    script.put(0, "begun", "1 PX 1");
+    let lives_ms: Vec<u64> = (1..=600).map(|number| number * 50).collect();
+    let writes: Vec<_> = lives_ms.iter().map(|ms| format!("SET k{ms} 1 PX {ms}")).collect();
+    let sent_us = script.now_us();
+    let replies = script.pipeline(0, &writes);
+    script.claim(replies == vec![Value::Simple("OK".into()); writes.len()], "the keys are written");
+    let written_us = (sent_us, Some(script.now_us()));
+    let keys: Vec<_> =
+        lives_ms.iter().map(|ms| Expiring { key: Vec::new(), lives_ms: *ms, written_us }).collect();
+    let question = lives_ms.iter().fold("EXISTS".to_owned(), |line, ms| format!("{line} k{ms}"));
+    for _ in 0..4 {
+        delay_messages(&mut script, &mut random);
+        script.pass(5_500_000);
+        script.heal();
+        script.pass(400_000);
+        for machine in [0, 1, 2, 0] {
+            let asked_us = script.now_us();
+            let found = usize::try_from(integer(&mut script, machine, &question)).expect("a count");
+            let read_us = (asked_us, script.now_us());
+            let count =
+                |is_there| keys.iter().filter(|key| key.must_be_there(read_us, 0) == Some(is_there)).count();
+            let right = count(true)..=keys.len() - count(false);
+            script.claim(right.contains(&found), &format!("{found} keys are there, and {right:?} should be"));
+            script.lead(machine);
+        }
+    }
+    script.end();
+}
+
+/// A node starts and reaches only a node whose clock is days behind. What it writes meanwhile does not end when
+/// the third node is back.
+pub fn a_bare_quorum_has_a_clock_that_is_days_behind(random: Rng, trace: Trace) {
+    let mut script = Script::begin(random, trace, 3, |profile| {
+        (profile.has_true_clocks, profile.links.lost_per_mille) = (true, 0);
+    });
+    script.put(0, "k", "1");
+    script.kill(2);
+    script.world.machines[1].wall.step(-3 * 86_400_000);
+    (0..2).for_each(|machine| script.restart(machine));
+    script.put(0, "plain", "1");
+    script.pass(2 * SECOND_US);
+    script.send_aside(0, "SET lock 1 PX 3600000");
+    script.pass(SECOND_US / 2);
+    script.restart(2);
+    script.pass(7 * SECOND_US);
+    let is_written = (0..3).any(|machine| script.holds(machine, "lock").is_some());
+    let left_ms = integer(&mut script, 0, "PTTL lock");
+    script.claim(is_written && left_ms > 3_500_000, &format!("a lock of an hour has {left_ms} ms left"));
     script.end();
 }

@@ -9,8 +9,9 @@ use crate::history::{Bytes, printable};
 /// The wall clocks of good machines are off by at most so many milliseconds.
 const OFF_MS_MAX: i64 = 200;
 
-/// How far the time of a cluster may be from the true one: what clocks are off, run wrong between two looks, and answers take.
-const SLACK_US: u64 = 2_000_000;
+/// How far the time of a cluster with wrong clocks may be from the true one: what the clocks are off, and what
+/// they drift between two comparisons.
+const WRONG_CLOCKS_US: u64 = 2_000_000;
 
 /// What a machine's wall clock shows.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +33,9 @@ impl WallClock {
         let Faults { kill, stop, power, blackout, pause, partition, reset, deaf, members, .. } =
             profile.faults;
         let is_calm = [kill, stop, power, blackout, pause, partition, reset, deaf, members] == [0; 9];
+        if profile.has_true_clocks {
+            return WallClock::Off(0);
+        }
         match random.u8(..4) {
             _ if at > 0 || profile.founders < 3 => {}
             0 => return WallClock::Off(random.i64(0..YEAR_MS)),
@@ -42,11 +46,18 @@ impl WallClock {
         WallClock::Off(random.i64(-OFF_MS_MAX..=OFF_MS_MAX))
     }
 
-    /// What it shows.
-    pub fn read(self, now_us: u64) -> u64 {
+    /// Sets it forward, unless it stands still.
+    pub fn step(&mut self, by_ms: i64) {
+        if let WallClock::Off(off_ms) = self {
+            *off_ms += by_ms;
+        }
+    }
+
+    /// What it shows, in microseconds since 1970.
+    pub fn read_us(self, now_us: u64) -> u64 {
         match self {
-            WallClock::Off(by_ms) => (BEGIN_MS + now_us / 1000).saturating_add_signed(by_ms),
-            WallClock::Stands(at_ms) => at_ms,
+            WallClock::Off(by_ms) => BEGIN_MS.saturating_add_signed(by_ms) * 1000 + now_us,
+            WallClock::Stands(at_ms) => at_ms * 1000,
         }
     }
 }
@@ -61,15 +72,26 @@ pub struct Expiring {
     pub written_us: (u64, Option<u64>),
 }
 
+impl Expiring {
+    /// Whether a read between two true times must find the key, if that follows. The cluster's time may be
+    /// off by `slack_us`.
+    pub fn must_be_there(&self, (asked_us, read_us): (u64, u64), slack_us: u64) -> Option<bool> {
+        let (written_us, Some(answered_us)) = self.written_us else { return None };
+        // A deadline counts from the whole millisecond in which its write has arrived.
+        let earliest_end_us = (written_us / 1000 + self.lives_ms) * 1000;
+        if asked_us > answered_us + self.lives_ms * 1000 + slack_us {
+            Some(false)
+        } else {
+            (asked_us > answered_us && read_us + slack_us < earliest_end_us).then_some(true)
+        }
+    }
+}
+
 impl World {
     /// All wall clocks step at once, as they do behind one time server.
     pub(super) fn step_wall_clocks(&mut self, by_ms: i64) {
         self.say(|| format!("all wall clocks step by {by_ms} ms"));
-        for machine in &mut self.machines {
-            if let WallClock::Off(off_ms) = &mut machine.wall {
-                *off_ms += by_ms;
-            }
-        }
+        self.machines.iter_mut().for_each(|machine| machine.wall.step(by_ms));
     }
 
     /// A client was told that a key that expires was written.
@@ -85,18 +107,18 @@ impl World {
         let Some(expiring) = self.clients.expiring.iter().find(|expiring| expiring.key == key) else {
             return;
         };
-        let (written_us, Some(answered_us)) = expiring.written_us else { return };
-        let lives_us = expiring.lives_ms * 1000;
-        let is_over = asked_us > answered_us + lives_us + SLACK_US;
-        let lives = asked_us > answered_us && self.now_us + SLACK_US < written_us + lives_us;
+        let slack_us = if self.profile.has_true_clocks { 0 } else { WRONG_CLOCKS_US };
         // What a clock that jumps makes of the time since the last look is anybody's guess.
-        let is_wrong = self.profile.faults.clock == 0 && if is_there { is_over } else { lives };
+        let is_wrong = self.profile.faults.clock == 0
+            && expiring.must_be_there((asked_us, self.now_us), slack_us) == Some(!is_there);
         violated_if(is_wrong, "expiry", || {
             let word = if is_there { "still" } else { "no longer" };
             format!(
-                "{} is {word} there at {asked_us} to {}: written at {written_us} to {answered_us}, for {lives_us}",
+                "{} is {word} there at {asked_us} to {}: written at {:?}, for {} ms",
                 printable(key),
-                self.now_us
+                self.now_us,
+                expiring.written_us,
+                expiring.lives_ms
             )
         });
     }

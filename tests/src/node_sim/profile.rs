@@ -136,6 +136,8 @@ pub struct Profile {
     pub redirect: Redirect,
     /// By how much clocks run wrong, at most, in parts per million.
     pub drift_ppm: u64,
+    /// All wall clocks show the true time, so keys must expire exactly on time.
+    pub has_true_clocks: bool,
     /// How long a unit of long work takes, in microseconds. With 0 the time of a turn does not depend on its work.
     pub work_unit_us: u64,
     /// A longer request of a client travels in pieces.
@@ -280,6 +282,7 @@ impl Profile {
             // Nobody mends what is damaged in such a life.
             (profile.spares, profile.faults.members, profile.faults.lose) = (0, 0, 0);
         }
+        profile.has_true_clocks = profile.drift_ppm == 0;
         profile.draw_later(more);
         profile.draw_processor(random.clone().u64(..), heavy);
         profile
@@ -443,6 +446,7 @@ impl Profile {
             deadline_us: DEADLINE_US,
             redirect: Redirect::Proxy,
             drift_ppm: 0,
+            has_true_clocks: false,
             work_unit_us: 0,
             links: Links {
                 delay_us: 100,

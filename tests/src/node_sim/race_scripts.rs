@@ -361,9 +361,11 @@ pub fn time_never_goes_back_between_groups(mut random: Rng, trace: Trace) {
     let (now, seen) = (time_ms(&mut script, "a"), ask(&mut script, 0, "GET d"));
     script.claim(now < at || seen == Value::Null, "a key outlives its deadline");
 
-    // Answers that take longer than their questions make the other clocks seem late.
+    // One clock falls behind while slow answers keep its node from noticing that.
     reset(&mut script);
     slow(&mut script, &[(0, 2, 200 * MS), (1, 2, 200 * MS)]);
+    script.pass(250 * MS);
+    script.world.machines[2].wall.step(-150);
     script.pass(5500 * MS);
     script.heal();
     script.pass(250 * MS);

@@ -323,7 +323,7 @@ impl Script {
 
     /// What the wall clock of the last machine shows, which is a good one.
     pub fn wall_ms(&self) -> i64 {
-        self.world.machines.last().expect("a machine").wall.read(self.world.now_us).cast_signed()
+        self.world.machines.last().expect("a machine").wall.read_us(self.world.now_us).cast_signed() / 1000
     }
 
     /// All wall clocks step at once.

@@ -347,7 +347,7 @@ impl World {
         super::told::turn_of(now_us, machine);
         let mut actions = Vec::new();
         let was_ready = node.is_ready();
-        node.set_wall_clock(here.wall.read(now_us));
+        node.set_wall_clock(here.wall.read_us(now_us));
         let end = node.visit(shard, now, &mut inputs, &mut actions);
         // An eighth more covers a clock that runs slow.
         slot.busy_until += u64::try_from((node.worked() * 9 / 8).as_micros()).unwrap_or(u64::MAX);

@@ -18,7 +18,7 @@ use super::message::{MAILBOX_MESSAGES_MAX, ShardMessage};
 use super::opening::{Places, open};
 use super::relocation::{LOOK_INTERVAL, Leavers};
 use super::settings::ShardSettings;
-use crate::base::clock::{now, wall_ms};
+use crate::base::clock::{now, read_wall};
 use crate::base::error::StartError;
 use crate::base::fatal::{Fatal, FatalHook};
 use crate::base::health::Health;
@@ -76,7 +76,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
             opened,
             wake,
             pause,
-            (Rc::new(now), Rc::new(wall_ms)),
+            (Rc::new(now), Rc::new(read_wall)),
         )
     };
     let listeners = Listeners {
@@ -211,22 +211,24 @@ impl Driver {
                 }
             }
             self.handle_messages();
-            let now = now();
+            let woke_at = now();
             if !self.leavers.is_empty() {
                 let Driver { leavers, sockets, inputs, shard, .. } = self;
-                leavers.advance(now, sockets, inputs, |to, relocated| {
+                leavers.advance(woke_at, sockets, inputs, |to, relocated| {
                     shard.send_to_shard(to, ShardMessage::Relocated(Box::new(relocated)))
                 });
             }
             let (count, bytes) = self.shard.room_for_calls();
             let calls_wait = self.calls.0.take(
-                (now, self.shard.call_served_at()),
+                (woke_at, self.shard.call_served_at()),
                 count.min(MESSAGES_PER_TURN_MAX),
                 bytes,
                 |call| {
                     self.messages.push(ShardMessage::Call(call));
                 },
             );
+            // The turn's time is read after all of its input. An earlier one would end a lease early.
+            let now = now();
             self.shard.turn(now, &mut self.inputs, &mut self.messages)?;
             self.carry_out();
             let look_at = if self.leavers.is_empty() { Time::NEVER } else { now + LOOK_INTERVAL };

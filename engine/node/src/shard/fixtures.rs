@@ -161,7 +161,7 @@ impl Parts {
                 disk.clone(),
                 log_jobs.background.spawner().map(|job| job),
             ),
-            peers: Peers::new(&settings, Rc::new(|| 0)),
+            peers: Peers::new(&settings, Rc::new(Default::default)),
             groups: Groups::new(&settings, machines(), Vec::new()),
             turn: Turn::new(START, settings, Rc::new(|| START), pacer, Lookups::default()),
             disk,

@@ -137,7 +137,7 @@ impl<D: Disk> Shard<D> {
         opened: Opened<D>,
         wake: Rc<dyn Fn()>,
         pause: Pause,
-        (clock, wall_ms): (Clock, WallClock),
+        (clock, wall_clock): (Clock, WallClock),
     ) -> Shard<D> {
         let Opened { log, watch, disk, mut loader, groups, .. } = opened;
         loader.pause = pause;
@@ -147,7 +147,7 @@ impl<D: Disk> Shard<D> {
         let log = ShardLog::new(now, (log, watch), disk.clone(), background.spawner().map(Finished::Log));
         let mut shard = Shard {
             front: fronts(&turn.settings),
-            peers: Peers::new(&turn.settings, wall_ms),
+            peers: Peers::new(&turn.settings, wall_clock),
             groups: Groups::new(&turn.settings, machines, groups),
             store: Store::new(&turn, &log, (disk, loader), &background.spawner().map(Finished::Store)),
             log,
@@ -642,7 +642,7 @@ impl<D: Disk> Shard<D> {
         if !turn.is_stopping {
             log.look_at_files(turn.now); // else closing the log does that
         }
-        log.set_wall_time(turn.now, peers.own_ms());
+        log.set_wall_time(turn.now, peers.own_clock_ms());
         groups.post_shares(turn, peers, !log.is_disk_full());
         groups.review_room(turn, peers, log.is_disk_full());
         groups.review_holding(turn, log, peers);

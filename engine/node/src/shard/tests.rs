@@ -70,7 +70,7 @@ impl Alone {
             opened,
             Rc::new(|| {}),
             pause,
-            (clock, Rc::new(|| 0)),
+            (clock, Rc::new(Default::default)),
         );
         let mut alone =
             Alone { now, disk, shard, background: Vec::new(), is_background_held: false, _dir: dir };

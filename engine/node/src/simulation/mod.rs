@@ -127,7 +127,7 @@ pub struct Node<D: Disk> {
     /// When the present visit began, and the thread's count of work then.
     now: Rc<Cell<(Time, u64)>>,
     /// What its wall clock shows, in milliseconds since 1970.
-    wall_ms: Rc<Cell<u64>>,
+    wall_us: Rc<Cell<u64>>,
     meshed: bool,
     /// How long a unit of [work](pulse::work) takes on its processor.
     unit: Duration,
@@ -160,7 +160,7 @@ impl<D: Disk> Node<D> {
             shards: Vec::new(),
             senders: Vec::new(),
             now: Rc::new(Cell::new((now, 0))),
-            wall_ms: Rc::default(),
+            wall_us: Rc::default(),
             meshed: false,
             unit: Duration::ZERO,
             machines: prepared.machines(builder, Arc::new(move |group| factory(group).into_app())),
@@ -190,9 +190,9 @@ impl<D: Disk> Node<D> {
         Ok(node)
     }
 
-    /// Sets its wall clock, in milliseconds since 1970. It stands still until it is set again.
-    pub fn set_wall_clock(&self, unix_ms: u64) {
-        self.wall_ms.set(unix_ms);
+    /// Sets its wall clock, in microseconds since 1970. It stands still until it is set again.
+    pub fn set_wall_clock(&self, unix_us: u64) {
+        self.wall_us.set(unix_us);
     }
 
     /// Has each unit of work in a task take time, before the first visit. Its shards' clocks then run during a turn, and long
@@ -302,7 +302,7 @@ impl<D: Disk> Node<D> {
         let slot = &mut self.shards[usize::from(shard)];
         slot.again.set(false);
         if matches!(slot.stage, Stage::Opening(..)) {
-            let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_ms));
+            let clocks = (Rc::clone(&self.now), Rc::clone(&self.wall_us));
             slot.go_on_opening((&self.machines, &self.fronts), now, self.unit, clocks)?;
         }
         if !self.meshed && self.shards.iter().all(|slot| matches!(slot.stage, Stage::Running(_))) {

@@ -13,6 +13,7 @@ use runtime::{Disk, Mailbox, pulse};
 use snapshot::{Pager, Pause};
 
 use super::{End, MAIL_MAX};
+use crate::base::clock::WallReading;
 use crate::base::error::StartError;
 use crate::base::fatal::Fatal;
 use crate::base::io::{Action, Input};
@@ -78,7 +79,7 @@ impl<D: Disk> Slot<D> {
         (machines, fronts): (&Machines, &Fronts),
         now: Time,
         unit: Duration,
-        (clock, wall_ms): (VisitStart, Rc<Cell<u64>>),
+        (clock, wall_us): (VisitStart, Rc<Cell<u64>>),
     ) -> Result<(), End> {
         let Stage::Opening(settings, opening) = &mut self.stage else { return Ok(()) };
         let mut context = Context::from_waker(Waker::noop());
@@ -89,6 +90,8 @@ impl<D: Disk> Slot<D> {
         let wake = Rc::new(move || ring.set(true));
         let again = Rc::clone(&self.again);
         let pause: Pause = Rc::new(move |_rest| Box::pin(Yield { again: Rc::clone(&again), done: false }));
+        let visit = Rc::clone(&clock);
+        let wall_clock = Rc::new(move || WallReading { unix_us: wall_us.get(), at: visit.get().0 });
         let clock = Rc::new(move || {
             let (began, counted) = clock.get();
             if unit.is_zero() {
@@ -97,12 +100,11 @@ impl<D: Disk> Slot<D> {
                 began + pulse::duration_of(pulse::counted_in_tasks() - counted, unit)
             }
         });
-        let wall_ms = Rc::new(move || wall_ms.get());
         // A task on a slow processor looks at the clock at each step.
         let units_per_look = if unit.is_zero() { settings.units_per_look } else { 1 };
         let settings = ShardSettings { units_per_look, ..ShardSettings::clone(settings) };
         let shard =
-            Shard::new(now, settings, (machines.clone(), fronts), opened, wake, pause, (clock, wall_ms));
+            Shard::new(now, settings, (machines.clone(), fronts), opened, wake, pause, (clock, wall_clock));
         self.stage = Stage::Running(Box::new(shard));
         self.again.set(true);
         Ok(())

@@ -13,6 +13,7 @@ use super::{NODES, Program, Programs, locks, map_transactions, program};
 use crate::checkers::serial;
 use crate::core_sim::trace::Trace;
 use crate::core_sim::violation::require;
+use crate::node_sim::expiring::WallClock;
 use crate::node_sim::profile::Placement;
 use crate::node_sim::script::Script;
 
@@ -562,6 +563,8 @@ pub fn an_id_of_a_starting_node_stays_used(mut random: Rng, trace: Trace) {
         programs.pass(200_000);
         programs.script.world.table().filter(|table| table.order.is_none() && table.key_ranges().count() > 1)
     });
+    // Beside a clock that is far off, a bare quorum would give no time at all.
+    programs.script.world.machines[0].wall = WallClock::Off(0);
     programs.script.step_wall_clocks(3 * 24 * 3600 * 1000);
     programs.pass(4_000_000);
     // The first comparison of the clocks waits a second for a member that is away.

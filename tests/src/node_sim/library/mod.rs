@@ -2,6 +2,7 @@
 
 pub mod cold_keys;
 pub mod growing;
+pub mod lease_times;
 pub mod locks;
 pub mod map_transactions;
 pub mod sharing;

@@ -163,11 +163,6 @@ impl Peers {
         Some(wall)
     }
 
-    /// This machine's wall clock.
-    pub(in crate::shard) fn own_ms(&self) -> u64 {
-        self.clocks.own_ms()
-    }
-
     /// The wall time that this turn's frames tell.
     pub(super) fn time_to_tell(&self, now: Time) -> Option<u64> {
         let tells = self.directory.groups.has_several() && self.directory.level() >= TOLD_TIME.needs;
@@ -188,7 +183,7 @@ impl Peers {
 
     /// Has the clocks compared soon, if this machine's clock has stepped.
     pub(in crate::shard) fn notice_clock_step(&mut self, turn: &Turn) {
-        self.clocks.notice_step(turn.node(), turn.now);
+        self.clocks.notice_step(turn.node());
     }
 
     /// Has the clocks compared soon, if the clock of the peer of `link` is unknown.
@@ -208,7 +203,8 @@ impl Peers {
             return;
         }
         self.clocks.schedule(now, members.map(|members| members.active().len()));
-        self.handle_clock(now, members, (turn.node(), self.clocks.own_ms(), now));
+        self.clocks.add_own_sample(turn.node(), now);
+        self.agree_on_time(now, members);
         if self.directory.allows(&QUESTIONS).is_ok() {
             self.clocks.asked(now);
             self.ask_nodes((Topic::Clock, &[]), now + clocks::ANSWER_TIME, |node| ReplyTo::Clock {
@@ -226,6 +222,10 @@ impl Peers {
         (node, unix_ms, asked): (NodeId, u64, Time),
     ) {
         self.clocks.add_sample(node, unix_ms, asked, now);
+        self.agree_on_time(now, members);
+    }
+
+    fn agree_on_time(&mut self, now: Time, members: Option<&Members>) {
         // A node that does not know the members must not take itself for a quorum.
         if let Some(members) = members {
             self.clocks.agree(now, &members.active());

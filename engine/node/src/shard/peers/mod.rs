@@ -102,7 +102,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn new(settings: &ShardSettings, wall_ms: WallClock) -> Peers {
+    pub(super) fn new(settings: &ShardSettings, wall_clock: WallClock) -> Peers {
         let facts = settings.directory.nodes.all();
         let own =
             facts.iter().find(|facts| facts.node == settings.node).expect("this node's facts come first");
@@ -150,7 +150,7 @@ impl Peers {
                 settings.directory.placement.shards,
             ),
             grace_until: Time(0),
-            clocks: Clocks::new(wall_ms),
+            clocks: Clocks::new(wall_clock),
         }
     }
 
