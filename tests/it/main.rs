@@ -34,6 +34,7 @@ mod import;
 mod import_sources;
 mod kill;
 mod large;
+mod leaving;
 mod limits;
 mod lives;
 mod log_tool;

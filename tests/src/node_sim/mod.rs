@@ -18,6 +18,7 @@ mod clients;
 pub mod clock_scripts;
 pub mod cold_scripts;
 pub mod compaction_scripts;
+pub mod connection_scripts;
 pub mod deadline_scripts;
 mod disks;
 mod embedder;

@@ -9,10 +9,11 @@
 use super::library::{cold_keys, growing, locks, map_transactions, sharing, updates};
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
-    balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
-    extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts, limit_scripts,
-    long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts,
-    scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, connection_scripts,
+    deadline_scripts, extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts,
+    limit_scripts, long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts,
+    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
+    wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -421,6 +422,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("placing.old_order_followed", "a leader follows an order that was given for other voters"),
     ("placing.zones_ignored", "two replicas of a group share a zone while there are enough zones"),
+    ("close.drops_input", "the commands that wait in a connection's input are dropped when a reply fails"),
+    ("close.gone_client_pops", "a blocking command takes an element for a client that is gone"),
+    ("replies.room_ignored", "any number of requests with long replies go to their groups at once"),
+    ("wait.outlives_client", "a client that has left stays in its WAIT"),
     ("wait.counts_all_nodes", "WAIT takes a write to be on half of all nodes"),
     ("guest.bytes_left_out", "maxmemory counts only the replicas of the own node"),
     ("feed.reply_dropped_early", "a replica forgets a reply that its guest may still lack"),
@@ -494,6 +499,10 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("screen.stores_commit_apart", limit_scripts::stores_share_their_commits),
     ("screen.forgets_results", limit_scripts::a_drain_is_whole_or_nothing),
     ("screen.forgets_unapplied", limit_scripts::a_drain_is_whole_or_nothing),
+    ("close.drops_input", connection_scripts::a_pipeline_outlives_its_client),
+    ("close.gone_client_pops", connection_scripts::a_pipeline_outlives_its_client),
+    ("replies.room_ignored", connection_scripts::a_burst_of_long_replies_closes_no_client),
+    ("wait.outlives_client", connection_scripts::a_wait_ends_with_its_replicas_or_its_client),
     ("speculative.write_passes", limit_scripts::long_reads_keep_their_places_in_a_pipeline),
     ("room.refuses_removals", full_disks::full_disks_are_emptied),
     ("room.removals_take_last_room", full_disks::deletions_outgrow_the_last_room),

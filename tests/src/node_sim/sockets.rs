@@ -357,6 +357,7 @@ fn socket_of(input: &Input) -> SocketId {
         | Input::ClientData { socket, .. }
         | Input::PeerData { socket, .. }
         | Input::Sent { socket, .. }
+        | Input::SendFailed { socket }
         | Input::Taken { socket, .. }
         | Input::Ended { socket, .. } => *socket,
     }

@@ -147,7 +147,7 @@ impl Front for Port {
             Input::Ended { socket, orderly: true } => {
                 self.touch(socket).into_iter().for_each(|client| client.has_ended = true)
             }
-            Input::Ended { socket, .. } => {
+            Input::Ended { socket, .. } | Input::SendFailed { socket } => {
                 self.clients.remove(&socket.slot());
                 actions.push(Action::Close { socket });
             }

@@ -83,6 +83,12 @@ pub enum Input {
         /// The parts, for reuse.
         parts: Vec<Part>,
     },
+    /// An [`Action::Send`] has failed, and no further one may follow. What has arrived can still be received,
+    /// and [`Input::Ended`] follows it.
+    SendFailed {
+        /// The connection.
+        socket: SocketId,
+    },
     /// An [`Action::Measure`] is done.
     Taken {
         /// The client's connection.

@@ -48,6 +48,8 @@ pub enum Purpose {
     Resume,
     /// It confirms that a blocked client has left the queues of this group.
     Departure(GroupId),
+    /// It counts the replicas that have a client's writes. The client's command may have ended without it.
+    Replicas,
     /// It answers a remote program's command of this many bytes.
     Command(u32),
     /// It answers a remote program's query.
@@ -89,7 +91,7 @@ impl Ticket {
     /// Whether the connection waits for the answer.
     #[inline]
     pub fn is_awaited(self) -> bool {
-        !matches!(self.purpose, Purpose::Departure(_) | Purpose::Dropped)
+        !matches!(self.purpose, Purpose::Departure(_) | Purpose::Replicas | Purpose::Dropped)
     }
 
     /// Whether both are parts of one command.

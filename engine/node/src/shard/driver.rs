@@ -281,7 +281,7 @@ impl Driver {
                 };
                 Input::NotConnected { socket, reason }
             }
-            Event::SendFailed { socket, .. } => Input::Ended { socket, orderly: false },
+            Event::SendFailed { socket, .. } => Input::SendFailed { socket },
         };
         self.inputs.push(input);
     }

@@ -299,14 +299,16 @@ impl<D: Disk> Shard<D> {
                 | Input::ClientRelocated { .. }
                 | Input::ClientData { .. }
                 | Input::Taken { .. } => front.handle_input(input, &mut turn.actions),
-                Input::Sent { socket, .. } | Input::Ended { socket, .. } if front.has_socket(socket) => {
+                Input::Sent { socket, .. } | Input::SendFailed { socket } | Input::Ended { socket, .. }
+                    if front.has_socket(socket) =>
+                {
                     front.handle_input(input, &mut turn.actions)
                 }
                 Input::PeerAccepted { socket } => peers.accept(now, socket, &mut turn.actions),
                 Input::Connected { socket } => peers.connected(now, socket),
                 Input::NotConnected { socket, reason } => peers.not_connected(now, socket, reason),
                 Input::Sent { socket, parts } => peers.sent(now, socket, parts),
-                Input::Ended { socket, .. } => peers.ended(now, socket),
+                Input::Ended { socket, .. } | Input::SendFailed { socket } => peers.ended(now, socket),
                 Input::PeerData { socket, buffer, filled } => peers
                     .handle_data(now, socket, buffer, filled)
                     .into_iter()

@@ -310,6 +310,13 @@ impl Sockets {
                     inputs.push(Input::Sent { socket: entry.socket, parts });
                 }
             }
+            // `is_sending` stays set, so nothing more is sent.
+            Event::SendFailed { socket, .. }
+                if entry.role == Role::Client && !matches!(entry.stage, Stage::Refused) =>
+            {
+                entry.sending = None;
+                inputs.push(Input::SendFailed { socket });
+            }
             Event::SendFailed { .. } => entry.ended = Some(false),
             Event::ConnectFailed { .. }
             | Event::Accepted { .. }

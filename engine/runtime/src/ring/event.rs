@@ -65,7 +65,8 @@ pub enum Event {
         /// The parts of the send, for reuse.
         parts: Vec<Part>,
     },
-    /// The send failed; an unknown part of it has gone out. The socket is of no use but to be closed.
+    /// The send failed; an unknown part of it has gone out. A receive still gives the bytes that have
+    /// arrived, and then ends.
     SendFailed {
         /// To whom.
         socket: SocketId,

@@ -351,6 +351,9 @@ impl State {
             Ok(bytes) => message.advance(bytes as usize),
             Err(Errno::INTR | Errno::AGAIN) => {}
             Err(error) => {
+                // Mostly the connection is gone already. If not, its other side must not wait for the lost
+                // bytes.
+                let _is_gone = rustix::net::shutdown(&descriptor, Shutdown::Both);
                 self.events.push(Event::SendFailed { socket: id, error: error.into() });
                 return;
             }

@@ -80,6 +80,7 @@ impl Front for Clients {
             Input::Taken { socket, bytes } => self.on_taken(now, socket, bytes),
             Input::Sent { socket, parts } => self.on_sent(socket, parts),
             Input::Ended { socket, orderly } => self.on_ended(socket, orderly, actions),
+            Input::SendFailed { socket } => self.on_gone(socket, actions),
             _ => unreachable!("the shard keeps the events of its peers"),
         }
     }
@@ -290,7 +291,9 @@ impl Front for Clients {
     }
 
     fn owes_answers(&self) -> bool {
-        self.connections.iter().any(|client| !client.has_sent_all() || client.can_parse())
+        self.connections
+            .iter()
+            .any(|client| !client.has_sent_all() || client.can_parse() || client.reservation.is_waiting())
             || self.cross_group.is_coordinating()
     }
 

@@ -12,7 +12,7 @@ impl Clients {
         let input_max = self.parser_limits.command_bytes_max as usize;
         Vec::from([
             ("requests of a client", most(|client| client.replies.len()), UNANSWERED_REQUESTS_MAX),
-            ("unread bytes of all clients", self.usage.unread_bytes, self.reply_limits.unread_bytes),
+            ("unread bytes of all clients", self.usage.unread_bytes, self.connections.reply_room.ceiling()),
             (
                 "input of a client",
                 most(|client| client.input.len()),
@@ -25,12 +25,22 @@ impl Clients {
     /// Asserts what holds of the connections between turns.
     pub(super) fn check_connections(&self) {
         let mut usage = Usage::default();
+        let queued: Vec<_> = self.connections.reply_room.queued().collect();
         for client in self.connections.iter() {
             usage.replace(Usage::default(), client.counted);
             assert!(client.resumes_at.is_none(), "unparsed input is kept");
             assert!(
                 client.touched || client.is_scheduled || !client.can_parse(),
                 "a command that can run gets a turn"
+            );
+            assert_eq!(
+                queued.iter().filter(|socket| **socket == client.socket).count(),
+                usize::from(client.reservation.is_waiting()),
+                "a client that waits for room has one place in the queue"
+            );
+            assert!(
+                client.touched || !client.is_gone() || client.out.is_empty(),
+                "replies to nobody are dropped"
             );
             client.replies.check();
         }
@@ -48,6 +58,10 @@ impl Clients {
                 "clients with speculative reads",
                 clients().filter(|client| client.replies.speculative().is_open()).count(),
             ),
+            ("clients that have left", clients().filter(|client| client.has_left()).count()),
+            ("clients that wait for room", self.connections.reply_room.queued().count()),
+            ("room reserved for replies", self.usage.reservations),
+            ("blocked clients counted", usize::from(self.connections.metrics().blocked_clients.get() > 0)),
             ("connections with requests in order", self.cross_group.order.len()),
             ("bundles", self.bundling.len()),
             ("connections in transit", self.shared.transit.moves()),

@@ -180,7 +180,7 @@ impl Clients {
                     self.migrations.advance(connections, index, migration, step);
                 }
             }
-            Suspension::Syncing | Suspension::Staging(_) => {}
+            Suspension::Syncing | Suspension::Staging(_) | Suspension::AwaitingReplicas(_) => {}
             Suspension::ChangingSetup => {
                 self.messaging.queue(suspended::setup::on_answer(connections, index, outcome, bytes))
             }
@@ -210,6 +210,8 @@ impl Clients {
             }
             if client.suspended.is_some() {
                 self.blocking.pass_messages(client);
+                self.advance_wait(index);
+                client = &mut self.connections[index];
             }
             if client.is_dismissed() {
                 client.drop_withheld();
@@ -226,15 +228,12 @@ impl Clients {
                 } else {
                     self.close(index, actions);
                 }
-            } else if client.can_parse() && !client.is_scheduled {
-                client.is_scheduled = true;
-                self.parsing.starve(index);
+            } else {
+                self.parsing.schedule(index, client);
             }
         }
         self.connections.reuse_touched(touched);
-        if self.usage.unread_bytes > self.reply_limits.unread_bytes {
-            self.shed_unread(actions);
-        }
+        self.share_reply_room(actions);
         if connection::limits::shard_room(self.usage).is_left() {
             self.parsing.unblock();
         }
@@ -267,15 +266,29 @@ impl Clients {
         }
     }
 
-    /// Handles the end of a client's input. After an `orderly` end its commands are still answered.
+    /// Handles the end of a client's input. Its commands still run, and after an `orderly` end they are answered.
     pub(crate) fn on_ended(&mut self, socket: SocketId, orderly: bool, actions: &mut Vec<Action>) {
         let Some(index) = self.connections.find(socket) else { return };
-        if !orderly {
+        self.connections[index].on_ended();
+        if orderly { self.on_left(index) } else { self.on_gone(socket, actions) }
+    }
+
+    /// Handles a connection that takes no more replies. It is read to its end, and its commands still run.
+    pub(crate) fn on_gone(&mut self, socket: SocketId, actions: &mut Vec<Action>) {
+        let Some(index) = self.connections.find(socket) else { return };
+        let client = &mut self.connections[index];
+        // No command follows a SYNC.
+        if matches!(client.suspended, Some((_, Suspension::Syncing))) || runtime::mutant!("close.drops_input")
+        {
             return self.close(index, actions);
         }
-        let client = &mut self.connections[index];
-        client.on_ended();
-        if let Some(number) = client.waiter() {
+        client.on_gone();
+        self.on_left(index);
+    }
+
+    /// Ends the wait of a client that has left.
+    fn on_left(&mut self, index: usize) {
+        if let Some(number) = self.connections[index].waiter() {
             self.blocking.advance(&mut self.connections, number);
         }
         self.connections.touch(index);
@@ -284,6 +297,9 @@ impl Clients {
     /// Closes a connection at once and removes it from every part that knows it.
     fn close(&mut self, index: usize, actions: &mut Vec<Action>) {
         let Some(mut client) = self.connections.remove(index) else { return };
+        if client.replica_wait().is_some() {
+            self.uncount_wait();
+        }
         self.change_subscriptions(client.socket, client.session.end());
         if let Some(number) = client.waiter() {
             self.blocking.abandon(&mut self.connections, number, b"");
@@ -311,6 +327,8 @@ impl Clients {
         self.blocking.advance_all(&mut self.connections);
         self.migrations.advance_finished(&mut self.connections);
         self.pause.end_if_due(&mut self.connections);
+        self.close_slow_readers(actions);
+        self.connections.reply_room.tick();
         let needs_login = self.directory.access.needs_login();
         let idle_seconds = self.view.setup().settings.idle_seconds;
         for index in self.connections.indexes() {

@@ -12,6 +12,7 @@ use super::Clients;
 use super::connection::errors::{REFUSED, STOPPING, UNKNOWN};
 use super::connection::pace::INITIAL_WINDOW;
 use super::connection::replies::SLICE_BYTES;
+use super::connection::reply_room::ReplyRoom;
 use super::shared::Shared;
 use node::base::address::Peer;
 use node::base::io::{Action, ClientData};
@@ -31,6 +32,7 @@ enum Did {
     Receive,
     Pause,
     Send(String),
+    Measure,
     Finish,
     Close,
 }
@@ -109,6 +111,7 @@ impl Fixture {
             }
             Action::Finish { .. } => Did::Finish,
             Action::Close { .. } => Did::Close,
+            Action::Measure { .. } => Did::Measure,
             _ => panic!("an action that no test expects"),
         };
         self.actions.drain(..).map(did).collect()
@@ -525,16 +528,157 @@ fn a_long_reply_does_not_count_as_unread_messages() {
 }
 
 #[test]
-fn the_connection_with_the_most_unread_bytes_is_closed_before_memory_runs_out() {
+fn the_input_of_a_client_that_is_gone_is_run_to_its_end() {
     let mut fixture = Fixture::new();
-    fixture.clients.reply_limits.unread_bytes = 5000;
-    let (first, second) = (fixture.socket, SocketId::simulated(2, 1));
-    fixture.accept(second);
-    for (socket, bytes) in [(first, 3000), (second, 2500)] {
-        fixture.socket = socket;
-        let get = fixture.receive(b"GET k\r\n")[0];
-        fixture.answer(&get, Outcome::Done, &vec![b'+'; bytes]);
+    let mut requests = fixture.receive(&b"SET k v\r\n".repeat(300));
+    fixture.clients.on_gone(fixture.socket, &mut fixture.actions);
+    requests.extend(fixture.receive(b"BLPOP jobs 0\r\nGET long\r\nSET k v\r\n"));
+    fixture.clients.on_ended(fixture.socket, false, &mut fixture.actions);
+    let (mut kinds, mut did) = (Vec::new(), Vec::new());
+    for _turn in 0..20 {
+        for request in requests {
+            let bytes = if request.kind == Kind::Read { 3 << 20 } else { 5 };
+            fixture.answer(&request, Outcome::Done, &vec![b'+'; bytes]);
+            kinds.extend(request.reply_to.ticket().filter(|to| to.is_awaited()).map(|_| request.kind));
+        }
+        did.extend(fixture.flush());
+        fixture.clients.check();
+        requests = fixture.plan();
+    }
+    assert_eq!(kinds, [&[Kind::Write; 300][..], &[Kind::Read, Kind::Write]].concat(), "no attempt to pop");
+    assert_eq!(did, [Did::Close]);
+}
+
+const MIB: usize = 1 << 20;
+
+/// A shard with room for 16 MiB of unread replies, so that its window begins with three requests.
+impl Fixture {
+    fn small() -> Fixture {
+        let mut fixture = Fixture::new();
+        fixture.clients.connections.reply_room = ReplyRoom::new(16 * MIB);
+        fixture
+    }
+
+    /// Has a new client on each of these slots send the commands, and returns the turn's requests.
+    fn burst(&mut self, slots: std::ops::Range<u32>, commands: &[u8]) -> Vec<RequestHead> {
+        for socket in slots.map(|slot| SocketId::simulated(slot, 1)) {
+            self.accept(socket);
+            self.clients.on_data(socket, ClientData::Owned(commands.to_vec()));
+        }
+        self.plan()
+    }
+
+    /// Ends a turn. All clients read what is sent, but for those in `stuck`.
+    fn read_all(&mut self, stuck: &[SocketId]) {
+        self.flush();
+        self.clients.check();
+        let sockets = Vec::from_iter(self.clients.connections.iter().map(|client| client.socket));
+        for socket in sockets.into_iter().filter(|socket| !stuck.contains(socket)) {
+            self.clients.on_sent(socket, Vec::new());
+        }
+    }
+
+    /// Lets a second pass, in which the clients in `stuck` have read nothing.
+    fn pass_second(&mut self, stuck: &[SocketId]) {
+        self.now = self.now + Duration::from_secs(1);
+        self.clients.begin_turn(self.now);
+        stuck.iter().for_each(|socket| self.clients.on_taken(self.now, *socket, 0));
+        self.clients.tick(&mut self.actions);
+        self.read_all(stuck);
+    }
+}
+
+fn socket_of(request: &RequestHead) -> SocketId {
+    request.reply_to.ticket().unwrap().socket
+}
+
+#[test]
+fn a_burst_of_pops_waits_for_room_in_its_order_and_closes_no_client() {
+    let mut fixture = Fixture::small();
+    let (mut requests, mut served) = (fixture.burst(2..32, b"LPOP jobs\r\n"), Vec::new());
+    assert_eq!(requests.len(), 3);
+    for _turn in 0..200 {
+        for request in &requests {
+            fixture.answer(request, Outcome::Done, &vec![b'+'; 4 * MIB]);
+            served.push(socket_of(request).slot());
+        }
+        fixture.read_all(&[]);
+        assert!(fixture.clients.usage.unread_bytes <= 24 * MIB);
+        requests = fixture.plan();
+    }
+    assert_eq!((served, fixture.clients.connections.count()), ((2..32).collect(), 31));
+    assert!(fixture.clients.leftovers().iter().all(|(_, count)| *count == 0));
+}
+
+#[test]
+fn short_replies_widen_the_window_and_so_does_a_group_that_is_silent() {
+    let mut fixture = Fixture::small();
+    let mut requests = fixture.burst(2..47, b"GET k\r\n");
+    for count in [3, 6, 12, 24] {
+        assert_eq!(requests.len(), count);
+        requests.iter().for_each(|request| fixture.answer(request, Outcome::Done, b"+v\r\n"));
+        fixture.read_all(&[]);
+        requests = fixture.plan();
+    }
+    let mut fixture = Fixture::small();
+    assert_eq!(fixture.burst(2..47, b"GET k\r\n").len(), 3);
+    fixture.read_all(&[]);
+    fixture.pass_second(&[]);
+    assert_eq!(fixture.plan().len(), 3);
+}
+
+#[test]
+fn slow_readers_are_closed_only_when_others_wait_and_short_commands_never_wait() {
+    let mut fixture = Fixture::small();
+    let reads = fixture.burst(2..5, b"GET k\r\n");
+    let stuck = Vec::from_iter(reads.iter().map(socket_of));
+    for (read, mib) in reads.iter().zip([5, 7, 6]) {
+        fixture.answer(read, Outcome::Done, &vec![b'+'; mib * MIB]);
+    }
+    fixture.read_all(&stuck);
+    (0..100).for_each(|_| fixture.pass_second(&stuck));
+    assert!(stuck.iter().all(|socket| fixture.clients.has_socket(*socket)));
+
+    let [set] = fixture.receive(b"PING\r\nSET k v\r\nLPOP jobs\r\n")[..] else { panic!("the pop waits") };
+    fixture.answer(&set, Outcome::Done, b"+OK\r\n");
+    assert_eq!(fixture.flush(), [send(b"+PONG\r\n+OK\r\n")]);
+    assert!(fixture.plan().is_empty());
+    fixture.pass_second(&stuck);
+    assert!(stuck.iter().map(|socket| fixture.clients.has_socket(*socket)).eq([true, false, false]));
+    assert_eq!(fixture.plan().len(), 1);
+}
+
+#[test]
+fn a_blocked_client_whose_turn_has_come_waits_for_room() {
+    let mut fixture = Fixture::small();
+    fixture.block(b"BLPOP jobs 0\r\n");
+    let reads = fixture.burst(2..4, b"GET k\r\n");
+    reads.iter().for_each(|read| fixture.answer(read, Outcome::Done, &vec![b'+'; 8 * MIB]));
+    fixture.flush();
+    fixture.clients.on_notices(GroupId(1), &[Notice::Waiter(fixture.waiter, News::Turn)]);
+    assert!(fixture.plan().is_empty());
+    (0..12).for_each(|_| fixture.read_all(&[]));
+    assert!(fixture.plan().iter().map(socket_of).eq([fixture.socket]));
+}
+
+#[test]
+fn the_connection_with_the_most_unread_bytes_is_closed_before_memory_runs_out() {
+    let mut fixture = Fixture::small();
+    let reads = fixture.burst(2..5, b"GET k\r\n");
+    for (read, mib) in reads.iter().zip([15, 20, 15]) {
+        fixture.answer(read, Outcome::Done, &vec![b'+'; mib * MIB]);
     }
     fixture.flush();
-    assert_eq!([first, second].map(|socket| fixture.clients.has_socket(socket)), [false, true]);
+    assert!(reads.iter().map(|read| fixture.clients.has_socket(socket_of(read))).eq([true, false, true]));
+}
+
+#[test]
+fn messages_cannot_wait_and_so_end_the_subscriber_with_the_most_at_the_limit() {
+    let mut fixture = Fixture::small();
+    fixture.burst(2..3, b"SUBSCRIBE c\r\n");
+    for (index, mib) in [(1, 8), (2, 9)] {
+        fixture.clients.connections.push_message(index, &vec![b'+'; mib * MIB]);
+    }
+    fixture.flush();
+    assert_eq!([1, 2].map(|slot| fixture.clients.has_socket(SocketId::simulated(slot, 1))), [true, false]);
 }

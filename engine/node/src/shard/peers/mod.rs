@@ -145,9 +145,11 @@ impl Peers {
             lost_process: None,
             has_lost_disk: false,
             outboxes: 0,
-            reply_bytes_max: crate::options::budget::unread_bytes_max(
-                settings.memory_bytes,
-                settings.directory.placement.shards,
+            reply_bytes_max: crate::options::budget::unread_bytes_ceiling(
+                crate::options::budget::unread_bytes_max(
+                    settings.memory_bytes,
+                    settings.directory.placement.shards,
+                ),
             ),
             grace_until: Time(0),
             clocks: Clocks::new(wall_clock),

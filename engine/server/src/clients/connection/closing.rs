@@ -64,7 +64,7 @@ fn listens(client: &Connection) -> bool {
 }
 
 fn waits(client: &Connection) -> bool {
-    listens(client) || client.waiter().is_some()
+    listens(client) || client.is_blocked()
 }
 
 fn needs_group(plan: &Plan<'_>) -> bool {

@@ -75,9 +75,8 @@ pub(crate) fn shard_room(shard: Usage) -> Room {
 pub(crate) struct ReplyLimits {
     /// The longest reply that is put together from the answers of several groups.
     pub(crate) gathered_bytes: usize,
-    /// Unread bytes of all connections. Above it, those with the most are closed.
-    pub(crate) unread_bytes: usize,
-    /// Firm requests of one connection: as many as `unread_bytes` holds of the longest value.
+    /// Firm requests of one connection: as many as the shard's limit on unread bytes holds of the longest
+    /// value.
     pub(crate) firm_requests: usize,
 }
 
@@ -86,7 +85,6 @@ impl ReplyLimits {
         let unread_bytes = budget::unread_bytes_max(memory_bytes, shards);
         ReplyLimits {
             gathered_bytes: budget::reply_bytes_max(memory_bytes, Level::NEWEST),
-            unread_bytes,
             firm_requests: (unread_bytes / redis::ELEMENT_BYTES_MAX)
                 .clamp(FIRM_REQUESTS_MIN, FIRM_REQUESTS_MAX),
         }

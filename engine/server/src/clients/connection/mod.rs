@@ -10,6 +10,7 @@ pub(super) mod limits;
 pub(super) mod pace;
 pub(super) mod relocation;
 pub(super) mod replies;
+pub(super) mod reply_room;
 mod sending;
 pub(super) mod spreading;
 pub(super) mod table;
@@ -23,6 +24,7 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
+use super::suspended::wait::ReplicaWait;
 use carried::Carried;
 use errors::REFUSED;
 use input::InputBuffer;
@@ -32,6 +34,7 @@ use pace::Pace;
 use redis::{Broadcast, Login, Request, Session};
 use replies::ReplyQueue;
 use replies::SavedRead;
+use reply_room::Reservation;
 use sending::Sender;
 use timings::Timings;
 use watches::Watches;
@@ -84,6 +87,10 @@ impl WrittenGroups {
 pub(crate) struct Usage {
     /// Bytes of replies that the client has not read.
     pub(crate) unread_bytes: usize,
+    /// At most this many of those bytes are messages.
+    pub(crate) message_bytes: usize,
+    /// Unanswered requests that have [room reserved](reply_room) for a long reply.
+    pub(crate) reservations: usize,
     /// Replies in the queue: unanswered, or behind an unanswered one.
     pub(crate) requests: usize,
     /// Bytes of the large unanswered requests.
@@ -96,6 +103,8 @@ impl Usage {
     /// Replaces one connection's share of this total.
     pub(crate) fn replace(&mut self, before: Usage, now: Usage) {
         self.unread_bytes = self.unread_bytes - before.unread_bytes + now.unread_bytes;
+        self.message_bytes = self.message_bytes - before.message_bytes + now.message_bytes;
+        self.reservations = self.reservations - before.reservations + now.reservations;
         self.requests = self.requests - before.requests + now.requests;
         self.request_bytes = self.request_bytes - before.request_bytes + now.request_bytes;
         self.input_bytes = self.input_bytes - before.input_bytes + now.input_bytes;
@@ -120,6 +129,8 @@ impl Room {
 pub(crate) enum Suspension {
     /// A blocking command, by its waiter's number.
     Blocked(u64),
+    /// WAIT or WAITAOF.
+    AwaitingReplicas(Box<ReplicaWait>),
     /// MIGRATE. `None` while a thread talks to the target.
     Migrating(Option<Box<redis::rdb::migrate::Migration>>),
     /// A request that travels in pieces.
@@ -149,7 +160,7 @@ enum Stage {
 enum Reading {
     On,
     Paused,
-    /// The client has shut down its sending side. The connection closes once all its commands are answered.
+    /// No more input comes. The connection closes once all its commands are answered.
     Ended,
 }
 
@@ -161,12 +172,14 @@ pub(crate) struct Connection {
     pub(crate) resumes_at: Option<usize>,
     /// A connection of another node redirects its invalidations to this one.
     pub(crate) is_redirect_target: bool,
+    /// How many ticks have passed since it was last suspended.
+    suspended_ticks: u8,
     /// Its next command waits for the end of CLIENT PAUSE.
     pub(crate) is_paused: bool,
     pub(crate) timings: Timings,
     pub(crate) connected_at: Time,
-    /// The number of its next reply and the bytes of its input, and the tick since which they are so.
-    activity: ((u64, usize), Time),
+    /// The number of its next reply, its unparsed and its unread bytes, and the tick since which they are so.
+    activity: ((u64, usize, usize), Time),
     pub(crate) socket: SocketId,
     pub(crate) session: Session,
     pub(crate) parser: net::resp::Parser,
@@ -177,6 +190,7 @@ pub(crate) struct Connection {
     /// Its index among the arrivals of this turn.
     pub(crate) arrival: Option<usize>,
     pub(crate) replies: ReplyQueue,
+    pub(crate) reservation: Reservation,
     /// Its next command waits until no speculative read is open.
     awaits_reads: bool,
     /// A command has had to wait for speculative reads since the last tick: its pipeline is not all reads.
@@ -217,10 +231,11 @@ impl Connection {
             suspended: None,
             resumes_at: None,
             is_redirect_target: false,
+            suspended_ticks: 0,
             is_paused: false,
             timings: Timings::default(),
             connected_at: now,
-            activity: ((0, 0), now),
+            activity: ((0, 0, 0), now),
             socket,
             session,
             parser: net::resp::Parser::new(),
@@ -228,7 +243,7 @@ impl Connection {
             is_scheduled: false,
             arrival: None,
             replies: ReplyQueue::default(),
-
+            reservation: Reservation::default(),
             awaits_reads: false,
             mixes_commands: false,
             written: WrittenGroups::default(),
@@ -254,6 +269,8 @@ impl Connection {
 
     /// Begins a multi-step command that ends at `command_end` of this turn's arrival. Later commands wait.
     pub(crate) fn suspend(&mut self, suspension: Suspension, command_end: usize) {
+        self.reservation.end_at(self.replies.next());
+        self.suspended_ticks = 0;
         self.suspended = Some((self.replies.reserve(), suspension));
         self.rewind(command_end);
     }
@@ -261,6 +278,11 @@ impl Connection {
     /// Has this turn's arrival parsed again in a later turn, from offset `to`.
     pub(crate) fn rewind(&mut self, to: usize) {
         self.resumes_at = Some(to);
+        self.reset_parser();
+    }
+
+    /// Forgets what the parser has found behind the commands that are taken.
+    pub(crate) fn reset_parser(&mut self) {
         (self.parser, self.protocol_error) = (net::resp::Parser::new(), None);
         self.input.set_need(0);
     }
@@ -360,6 +382,20 @@ impl Connection {
         if let Some((_, Suspension::Blocked(number))) = self.suspended { Some(number) } else { None }
     }
 
+    /// Its WAIT or WAITAOF, while it is in one.
+    pub(crate) fn replica_wait(&mut self) -> Option<&mut ReplicaWait> {
+        if let Some((_, Suspension::AwaitingReplicas(wait))) = &mut self.suspended {
+            Some(wait)
+        } else {
+            None
+        }
+    }
+
+    /// Whether it is in a command that may wait for ever.
+    pub(crate) fn is_blocked(&self) -> bool {
+        matches!(self.suspended, Some((_, Suspension::Blocked(_) | Suspension::AwaitingReplicas(_))))
+    }
+
     /// Refuses a command that is too large. A transaction then fails whole.
     #[cold]
     pub(crate) fn refuse(&mut self, error: net::resp::ProtocolError) {
@@ -414,6 +450,21 @@ impl Connection {
         self.reading == Reading::Ended
     }
 
+    /// Notes that no reply can reach the client. Its commands still run.
+    pub(crate) fn on_gone(&mut self) {
+        self.sender.on_broken();
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.sender.is_broken()
+    }
+
+    /// Whether the client has closed the connection, or at least its sending side. The two look alike until a
+    /// send fails.
+    pub(crate) fn has_left(&self) -> bool {
+        self.has_ended() || self.is_gone()
+    }
+
     /// Withholds the refusal that would fill `reply`, and dismisses the client.
     pub(crate) fn withhold(&mut self, reply: u64) {
         self.withhold_error(reply, REFUSED);
@@ -451,6 +502,12 @@ impl Connection {
         };
         Usage {
             unread_bytes: self.unread_bytes() + self.replies.gathered_bytes(),
+            message_bytes: self.message_bytes,
+            // Retried reads follow one another as fast as the client reads.
+            reservations: match self.replies.speculative().is_retrying() {
+                true => 0,
+                false => self.reservation.open(&self.replies),
+            },
             requests: self.replies.len(),
             request_bytes: self.replies.request_bytes(),
             input_bytes: self.input.len() + self.session.queued_bytes() + staged_bytes,
@@ -462,6 +519,7 @@ impl Connection {
         let bytes = UNANSWERED_BYTES_MAX.saturating_sub(self.replies.request_bytes());
         if self.is_closing()
             || self.is_paused
+            || self.reservation.is_waiting()
             || self.awaits_reads && self.replies.speculative().is_open()
             || self.replies.speculative().is_retrying()
             || self.suspended.is_some()
@@ -543,7 +601,10 @@ impl Connection {
 
     /// Makes the next slice of a long reply ready, once all earlier bytes are sent.
     pub(crate) fn take_slice(&mut self) {
-        if self.sender.is_idle() && self.out.is_empty() {
+        if self.is_gone() {
+            self.replies.drop_long(&mut self.out);
+            self.message_bytes = 0;
+        } else if self.sender.is_idle() && self.out.is_empty() {
             self.replies.take_slice(&mut self.out);
         }
     }
@@ -554,11 +615,13 @@ impl Connection {
         let input_bytes =
             if self.session.login == Login::Missing { UNAUTHENTICATED_INPUT_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
-        // A suspended client is read, so that its leaving is noticed.
+        // A client that waits is read, so that its leaving is noticed. That shows only behind all its input, so
+        // one that stays blocked is read up to the limits on input.
+        let waits = || self.suspended.is_some() || self.is_paused || self.reservation.is_waiting();
         let read = self.lingers()
             || self.sender.is_stalled()
-            || (self.has_room() || self.awaits_replies() || self.suspended.is_some() || self.is_paused)
-                && waits_for_more;
+            || (self.has_room() || self.awaits_replies() || waits()) && waits_for_more
+            || self.is_blocked_for_long();
         if read != (self.reading == Reading::On)
             && (!self.is_closing() || self.lingers())
             && !self.has_ended()
@@ -583,7 +646,15 @@ impl Connection {
         self.timings.trim();
         self.mixes_commands = false;
         let is_full = !self.has_room() && !self.is_closing();
+        self.suspended_ticks = self.suspended_ticks.saturating_add(1);
         self.sender.tick(now, self.socket, is_full, actions)
+            || self.is_blocked_for_long() && self.reading == Reading::Paused
+            || self.replica_wait().is_some_and(|wait| wait.is_due(now))
+    }
+
+    /// Whether it has been blocked in one command for a second. A pipeline of short waits keeps its back-pressure.
+    fn is_blocked_for_long(&self) -> bool {
+        self.is_blocked() && self.suspended_ticks >= 10
     }
 
     /// Whether all replies are sent.
@@ -591,9 +662,10 @@ impl Connection {
         self.sender.is_idle() && self.out.is_empty() && self.replies.is_empty()
     }
 
-    /// Whether all replies are sent and the connection is to close.
+    /// Whether all replies are sent and the connection is to close. The commands that CLIENT PAUSE holds are
+    /// dropped with their client, as in Redis: it may have sent them again on another connection.
     pub(crate) fn is_done(&self) -> bool {
-        let asked_all = self.has_ended() && (!self.input.is_ready() || self.is_paused);
+        let asked_all = self.has_ended() && !self.input.is_ready() || self.is_paused && self.has_left();
         (self.is_closing() || asked_all) && self.has_sent_all()
     }
 
@@ -605,14 +677,17 @@ impl Connection {
             && now.0.saturating_sub(self.connected_at.0) > LOGIN_US
     }
 
-    /// For how long the client has neither sent anything nor waited for anything. Each tick calls it.
+    /// For how long the client has not sent, read or waited for anything. Each tick calls it.
     pub(crate) fn idle_time(&mut self, now: Time) -> std::time::Duration {
-        let state = (self.replies.next(), self.input.len());
-        let waits = !self.has_sent_all() || self.is_paused || self.hears_nodes() || self.session.is_monitor;
+        let (state, pause) =
+            ((self.replies.next(), self.input.len(), self.unread_bytes()), self.sender.pause());
+        let is_served = pause.is_none() && (!self.has_sent_all() || self.input.is_ready());
+        let waits =
+            is_served || self.is_blocked() || self.is_paused || self.hears_nodes() || self.session.is_monitor;
         if waits || state != self.activity.0 {
             self.activity = (state, now);
         }
-        now.saturating_sub(self.activity.1)
+        now.saturating_sub(self.activity.1).min(pause.unwrap_or(std::time::Duration::MAX))
     }
 
     pub(crate) fn finish(&mut self, now: Time, actions: &mut Vec<Action>) {
@@ -624,7 +699,10 @@ impl Connection {
         if self.has_message_overflow {
             return Some("more than 32 MiB of messages are unread");
         }
-        self.sender.disconnect_reason(now)
+        // A node serves one SYNC at a time, so that client holds up others.
+        let is_syncing = matches!(self.suspended, Some((_, Suspension::Syncing)));
+        let may_pause = self.session.login != Login::Missing && !self.lingers() && !is_syncing;
+        self.sender.disconnect_reason(now, may_pause)
     }
 }
 
@@ -655,9 +733,10 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_is_served_and_a_client_that_reads_nothing_is_not() {
+    fn a_reader_may_pause_only_after_its_login() {
         let second = |number: u64| Time(number * 1_000_000);
         let mut client = blocked(second(0));
+        client.session.login = Login::Missing;
         let mut is_measured = false;
         for number in 1..200 {
             let actions = pass(&mut client, second(number));
@@ -672,6 +751,19 @@ mod tests {
             client.disconnect_reason(second(211)).is_some_and(|why| why.contains("30 s")),
             "since 180 s it took nothing"
         );
+        client.session.login = Login::NotNeeded;
+        assert_eq!(client.disconnect_reason(second(100_000)), None);
+    }
+
+    #[test]
+    fn a_client_is_idle_while_it_reads_nothing() {
+        let second = |number: u64| Time(number * 1_000_000);
+        let mut client = blocked(second(0));
+        let idle = [(1, 10), (3, 20), (5, 20), (9, 20), (11, 30)].map(|(number, taken)| {
+            client.on_taken(second(number), taken);
+            client.idle_time(second(number)).as_secs()
+        });
+        assert_eq!(idle, [0, 0, 2, 6, 0]);
     }
 
     #[test]

@@ -118,7 +118,7 @@ struct Belongings {
 impl Connection {
     /// Whether nothing but its [`Belongings`] is kept for it, once its replies are sent.
     fn can_relocate(&self) -> bool {
-        let is_ending = self.is_closing() || self.has_ended() || self.protocol_error.is_some();
+        let is_ending = self.is_closing() || self.has_left() || self.protocol_error.is_some();
         self.session.is_plain()
             && self.suspended.is_none()
             && !self.affinity.is_pinned

@@ -8,8 +8,12 @@ use runtime::{Part, SocketId};
 /// It may send its whole pipeline before it reads, and then both sides would wait for ever.
 pub(super) const STALLED_US: u64 = 300_000;
 
-/// A client that has read none of its replies for this long is disconnected.
+/// A client that may not pause is disconnected when it has read none of its replies for this long.
 const STUCK_US: u64 = 30_000_000;
+
+/// A client that reads less than this of a send in [`SLOW_US`] is a slow reader.
+const SLOW_BYTES: u64 = 1 << 20;
+const SLOW_US: u64 = 2_000_000;
 
 /// How often the progress of a send is measured.
 const MEASURE_INTERVAL_US: u64 = 2_000_000;
@@ -29,6 +33,10 @@ struct Sending {
     bytes: usize,
     /// When the client was last seen to read.
     progress: Time,
+    /// When its progress was last measured.
+    measured: Time,
+    /// The measurement from which [`SLOW_BYTES`] are counted: its time, and the bytes that were read by then.
+    mark: Option<(Time, u64)>,
     /// When its progress is measured next.
     measure_at: Time,
     /// The connection has no room for commands, and the client has read nothing for [`STALLED_US`].
@@ -45,6 +53,8 @@ pub(super) struct Sender {
     spare_parts: Vec<Part>,
     /// When the sending side was shut down.
     finished: Option<Time>,
+    /// Nothing can be sent any more, and replies are discarded.
+    is_broken: bool,
 }
 
 impl Sender {
@@ -56,6 +66,26 @@ impl Sender {
         self.sending.as_ref().is_some_and(|sending| sending.is_stalled)
     }
 
+    /// Whether the client is a slow reader, as of the last measurement.
+    pub(super) fn is_slow(&self) -> bool {
+        let Some(Sending { mark: Some((since, _)), measured, .. }) = self.sending else { return false };
+        measured.0.saturating_sub(since.0) >= SLOW_US
+    }
+
+    /// For how long the client had read nothing at the last measurement. `None`: no send is in flight.
+    pub(super) fn pause(&self) -> Option<std::time::Duration> {
+        self.sending.as_ref().map(|sending| sending.measured.saturating_sub(sending.progress))
+    }
+
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken
+    }
+
+    /// Gives up the send in flight and all later ones.
+    pub(super) fn on_broken(&mut self) {
+        (self.is_broken, self.sending) = (true, None);
+    }
+
     /// The bytes in flight.
     pub(super) fn bytes(&self) -> usize {
         self.sending.as_ref().map_or(0, |sending| sending.bytes)
@@ -65,9 +95,18 @@ impl Sender {
     #[inline]
     pub(super) fn send(&mut self, now: Time, socket: SocketId, out: &mut Vec<u8>, actions: &mut Vec<Action>) {
         if self.is_idle() && !out.is_empty() {
+            if self.is_broken {
+                return out.clear();
+            }
             let out = std::mem::replace(out, std::mem::take(&mut self.spare));
-            let measure_at = Time(now.0 + MEASURE_SOON_US);
-            self.sending = Some(Sending { bytes: out.len(), progress: now, measure_at, is_stalled: false });
+            self.sending = Some(Sending {
+                bytes: out.len(),
+                progress: now,
+                measured: now,
+                mark: None,
+                measure_at: Time(now.0 + MEASURE_SOON_US),
+                is_stalled: false,
+            });
             let mut parts = std::mem::take(&mut self.spare_parts);
             parts.push(Part::Bytes(out));
             actions.push(Action::Send { socket, parts });
@@ -90,11 +129,15 @@ impl Sender {
 
     /// Records that the client has read `taken` bytes since it connected.
     pub(super) fn on_taken(&mut self, now: Time, taken: u64) {
-        if taken > self.taken {
-            self.taken = taken;
-            if let Some(sending) = &mut self.sending {
-                sending.progress = now;
-            }
+        let has_read = taken > self.taken;
+        self.taken = self.taken.max(taken);
+        let Some(sending) = &mut self.sending else { return };
+        sending.measured = now;
+        if has_read {
+            sending.progress = now;
+        }
+        if sending.mark.is_none_or(|(_, before)| taken >= before + SLOW_BYTES) {
+            sending.mark = Some((now, taken));
         }
     }
 
@@ -124,9 +167,9 @@ impl Sender {
     }
 
     /// The reason to disconnect a client that does not read or does not leave.
-    pub(super) fn disconnect_reason(&self, now: Time) -> Option<&'static str> {
+    pub(super) fn disconnect_reason(&self, now: Time, may_pause: bool) -> Option<&'static str> {
         let since = |time: Time, max: u64| now.0.saturating_sub(time.0) > max;
-        if self.sending.as_ref().is_some_and(|sending| since(sending.progress, STUCK_US)) {
+        if !may_pause && self.sending.as_ref().is_some_and(|sending| since(sending.progress, STUCK_US)) {
             return Some("it has taken nothing of its replies for 30 s");
         }
         self.finished

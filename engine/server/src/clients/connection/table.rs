@@ -11,11 +11,13 @@ use runtime::SocketId;
 use super::Connection;
 use super::closing::Service;
 use super::errors::is_refusal;
+use super::reply_room::ReplyRoom;
 use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::shared::Shared;
 use node::directory::Directory;
 use node::members::Table;
 use node::metrics::ShardMetrics;
+use node::options::budget;
 use node::request::{Kind, Purpose, ReplyTo, Request, RequestHead, Ticket};
 use node::shard::answers::LONG_ANSWER_BYTES;
 use node::shard::settings::ShardSettings;
@@ -31,6 +33,7 @@ pub(crate) struct Connections {
     /// How long a request may take.
     pub(crate) deadline_us: u64,
     pub(crate) service: Service,
+    pub(crate) reply_room: ReplyRoom,
     /// The table of groups by which new commands are planned.
     pub(crate) table: Arc<Table>,
     /// Indexed by [`SocketId::slot`], which is dense.
@@ -55,6 +58,10 @@ impl Connections {
             now: Time(0),
             deadline_us: settings.deadline_us,
             service: Service::default(),
+            reply_room: ReplyRoom::new(budget::unread_bytes_max(
+                settings.memory_bytes,
+                settings.directory.placement.shards,
+            )),
             table,
             by_slot: Vec::new(),
             count: 0,
@@ -112,6 +119,12 @@ impl Connections {
 
     pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
         self.by_slot[index].as_deref_mut()
+    }
+
+    /// An open connection, together with the room that it reserves from.
+    #[inline]
+    pub(crate) fn with_reply_room(&mut self, index: usize) -> (&mut Connection, &mut ReplyRoom) {
+        (self.by_slot[index].as_deref_mut().expect("the connection is open"), &mut self.reply_room)
     }
 
     /// All indexes, also the unused ones: for loops that touch or close connections.
@@ -200,6 +213,11 @@ impl Connections {
         bytes: Vec<u8>,
     ) {
         let head = RequestHead { version, ..RequestHead::new(group, kind, reply_to, self.deadline()) };
+        self.ask(head, bytes);
+    }
+
+    /// The same for a step with a head of its own.
+    pub(crate) fn ask(&mut self, head: RequestHead, bytes: Vec<u8>) {
         self.steps.push(Request { head, bytes });
     }
 

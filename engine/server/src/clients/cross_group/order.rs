@@ -112,9 +112,10 @@ pub(crate) fn reply_to(to: Ticket) -> ReplyTo {
     ReplyTo::Client(Ticket { is_ordered: to.is_awaited(), ..to })
 }
 
-/// The end of a watch concerns no key, and keeps no order.
-fn is_unwatch(head: &RequestHead) -> bool {
-    head.kind == Kind::Read && head.reply_to.ticket().is_some_and(|to| !to.is_awaited())
+/// The end of a watch and the count of replicas concern no key, and keep no order.
+fn is_unordered(head: &RequestHead) -> bool {
+    matches!(head.kind, Kind::Read | Kind::Control)
+        && head.reply_to.ticket().is_some_and(|to| !to.is_awaited())
 }
 
 impl Order {
@@ -151,7 +152,7 @@ impl Order {
         complete: impl Fn(&mut Item),
     ) {
         let socket_of =
-            |head: &RequestHead| head.reply_to.ticket().filter(|_| !is_unwatch(head)).map(|to| to.socket);
+            |head: &RequestHead| head.reply_to.ticket().filter(|_| !is_unordered(head)).map(|to| to.socket);
         let (mut moved, mut end) = (Vec::new(), 0);
         for run in requests.chunk_by_mut(|one, next| socket_of(&one.0) == socket_of(&next.0)) {
             end += run.len();

@@ -1,8 +1,7 @@
 //! From answers to replies. No reply is dropped or replaced for its size: a long one keeps the buffer that it came in,
-//! and `speculative.rs` bounds how many there can be.
+//! and `speculative.rs` and `reply_room.rs` bound how many there can be.
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
 use std::ops::Range;
 
 use redis::activity::CommandLog;
@@ -11,7 +10,6 @@ use redis::{Carrying, ClusterView, LongReply};
 use crate::clients::Clients;
 use crate::clients::connection::Suspension;
 use crate::clients::connection::errors;
-use node::base::io::Action;
 use node::metrics::ShardMetrics;
 use node::request::{Form, Outcome, Purpose, Ticket};
 use node::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
@@ -79,9 +77,13 @@ impl Clients {
             Purpose::Part(_) | Purpose::Whole(_) | Purpose::Speculative(_) => {}
             Purpose::Bundle(_) => return self.on_bundle_answer(reply, outcome, &bytes),
             Purpose::Messages => return self.on_messages_sent(socket, reply),
+            Purpose::Replicas => return self.on_replicas_answer(to, outcome, &bytes),
             Purpose::Departure(group) => return self.blocking.on_departure(group),
             Purpose::Step { .. } | Purpose::Resume | Purpose::Dropped => return,
             Purpose::Command(_) | Purpose::Query => unreachable!("this front serves no remote programs"),
+        }
+        if bytes.len() > SPECULATIVE_BYTES_MAX {
+            self.connections.reply_room.on_answer(bytes.len());
         }
         if Carrying::is_one(&bytes) {
             return self.on_carrying_answer(to, &bytes);
@@ -166,7 +168,9 @@ impl Clients {
         let proto = client.session.proto;
         self.keyspace_hits.add(gather.lookups());
         if gather.bytes() >= LONG_ANSWER_BYTES {
+            let bytes = gather.bytes();
             client.fill_long(reply, gather.into_long(proto));
+            self.connections.reply_room.on_answer(bytes);
         } else if service.withholds_from(client) {
             let mut whole = Vec::new();
             gather.finish(proto, &mut whole);
@@ -187,26 +191,5 @@ impl Clients {
             self.connections[index].withhold(reply);
         }
         is_withheld
-    }
-
-    /// Closes the connections with the most unread bytes until the rest fits the shard's limit. Back-pressure bounds
-    /// each connection, but not their number.
-    #[cold]
-    pub(crate) fn shed_unread(&mut self, actions: &mut Vec<Action>) {
-        let unread = |index| self.connections.get(index).map(|client| (client.counted.unread_bytes, index));
-        let mut all: Vec<(usize, usize)> = self.connections.indexes().filter_map(unread).collect();
-        all.sort_unstable_by_key(|one| Reverse(*one));
-        let limit = self.reply_limits.unread_bytes;
-        for (bytes, index) in all {
-            if self.usage.unread_bytes <= limit {
-                return;
-            }
-            tracing::warn!(
-                address = %self.connections[index].session.address, bytes,
-                "closing the connection of a client: the clients of this shard have more than {} MiB of replies unread, and it has the most",
-                limit >> 20
-            );
-            self.close(index, actions);
-        }
     }
 }

@@ -11,7 +11,8 @@ use runtime::SocketId;
 use crate::clients::Clients;
 use crate::clients::connection::input::{Arrival, ArrivedBytes};
 use crate::clients::connection::limits;
-use crate::clients::connection::{LARGE_REQUEST_BYTES, Room};
+use crate::clients::connection::reply_room::Demand;
+use crate::clients::connection::{Connection, LARGE_REQUEST_BYTES, Room};
 
 /// The most words and commands that a turn makes room for before it parses.
 const EXPECTED_MAX: usize = 4096;
@@ -34,9 +35,13 @@ pub(crate) struct Parsing {
 }
 
 impl Parsing {
-    /// Has a connection's buffered input wait for room.
-    pub(crate) fn starve(&mut self, index: usize) {
-        self.starved.push(index);
+    /// Has a connection's buffered input parsed once the shard has room, if the connection itself has room.
+    #[inline]
+    pub(crate) fn schedule(&mut self, index: usize, client: &mut Connection) {
+        if client.can_parse() && !client.is_scheduled {
+            client.is_scheduled = true;
+            self.starved.push(index);
+        }
     }
 
     /// Has the next turn parse the input that has waited for room.
@@ -178,7 +183,7 @@ impl Clients {
         shard_room: &mut Room,
         parsed: &mut Parsed<'t>,
     ) -> usize {
-        let client = &mut self.connections[index];
+        let (client, reply_room) = self.connections.with_reply_room(index);
         let before = parsed.commands.len();
         let mut room = client.room();
         let mut limits = &self.parser_limits;
@@ -235,10 +240,39 @@ impl Clients {
                 shard_room.bytes = shard_room.bytes.saturating_sub(consumed);
             }
         }
-        shard_room.requests = shard_room.requests.saturating_sub(parsed.commands.len() - before);
         client.input.set_need(need);
+        let count = parsed.commands.len() - before;
+        if count > 0 && !reply_room.reserve_all(client, count, self.reply_limits.firm_requests) {
+            used = self.reserve_each(index, parsed, before).unwrap_or(used);
+        }
+        shard_room.requests = shard_room.requests.saturating_sub(parsed.commands.len() - before);
         self.connections.touch(index);
         used
+    }
+
+    /// Reserves room for the replies to a client's commands, which begin at `first`, one by one. If a command
+    /// must wait for room, it and the later ones are given back, and its offset in the arrival is returned.
+    #[cold]
+    fn reserve_each(&mut self, index: usize, parsed: &mut Parsed<'_>, first: usize) -> Option<usize> {
+        let (client, room) = self.connections.with_reply_room(index);
+        let mut numbered = (client.replies.next()..).zip(&parsed.commands[first..]);
+        let place = numbered.position(|(reply, command)| {
+            let demand = match command.quoted {
+                true => Demand::of(&Vec::from_iter(
+                    parsed.quoted[command.words.clone()].iter().map(Vec::as_slice),
+                )),
+                false => Demand::of(&parsed.words[command.words.clone()]),
+            };
+            if demand == Demand::Short {
+                room.widen();
+            }
+            demand == Demand::Long && !room.reserve(client, reply, self.reply_limits.firm_requests)
+        })?;
+        let command = &parsed.commands[first + place];
+        let start = command.end - command.bytes;
+        parsed.commands.truncate(first + place);
+        client.reset_parser();
+        Some(start)
     }
 
     /// Keeps the unparsed rest of each arrival for a later turn. `used` is [`Parsed::into_used`].

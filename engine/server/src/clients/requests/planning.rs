@@ -174,6 +174,9 @@ impl Clients {
             Plan::Ask(asked, gather) if self.needs_stage(&asked) => {
                 self.begin_staging(command.client, command.end, asked, gather)
             }
+            Plan::Wait { replicas, timeout } => {
+                self.begin_wait(command.client, command.end, replicas, timeout)
+            }
             Plan::Migrate(migration) => self.begin_migration(command, migration),
             Plan::Sync => self.begin_sync(command.client, command.end, previous),
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
@@ -218,7 +221,7 @@ impl Clients {
         let client = &mut self.connections[command.client];
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
-            Plan::Block(_) | Plan::Sync | Plan::Migrate(_) | Plan::ChangeSetup(_) => {
+            Plan::Block(_) | Plan::Wait { .. } | Plan::Sync | Plan::Migrate(_) | Plan::ChangeSetup(_) => {
                 unreachable!("they suspend")
             }
             Plan::Broadcast(broadcast, gather) => {
@@ -260,9 +263,6 @@ impl Clients {
                 let (socket, reply) = (client.socket, client.replies.reserve());
                 client.replies.begin_gather(reply, gather(usize::from(self.directory.placement.shards)));
                 self.queue_survey(Survey::Node(ask, socket, reply));
-            }
-            Plan::Wait { replicas, timeout } => {
-                self.wait_for_replicas(command.client, (replicas, timeout), deadline, requests)
             }
             Plan::ResetStatistics | Plan::Cut | Plan::CheckpointAll | Plan::Files(_) | Plan::Status(_) => {
                 self.carry_out_on_node(command.client, plan)

@@ -137,7 +137,9 @@ impl Blocking {
             && !self.leaving.get(&group).is_some_and(is_held);
         blocked.is_due |=
             blocked.retries_at.take_if(|at| *at < now).is_some() && !runtime::mutant!("waiting.never_claims");
-        let has_left = client.has_ended() && blocked.command.is_queued();
+        // A client that has only ended its input may still read, so it gets what is there already.
+        let has_left = client.has_ended() && blocked.command.is_queued()
+            || client.is_gone() && !runtime::mutant!("close.gone_client_pops");
         let ending = blocked
             .ending
             .or_else(|| blocked.is_due.then(|| client.session.denial_of(&blocked.command))?)
@@ -156,10 +158,15 @@ impl Blocking {
             }
             (Phase::Parked, None) if is_over => self.time_out(connections, waiter),
             (Phase::Parked, None) if blocked.is_due => {
+                let (client, room) = connections.with_reply_room(index);
+                if !room.reserve_attempt(client, !blocked.command.is_queued()) {
+                    return;
+                }
                 (blocked.phase, blocked.is_due, blocked.has_missed_news) = (Phase::Attempting, false, false);
                 blocked.has_turn = false;
                 let (reply_to, attempt) =
                     (client.suspended_reply_to(), blocked.command.attempt(waiter, epoch));
+                connections.touch(index); // its reservation counts from the next flush on
                 blocked.regroup(connections, waiter, epoch);
                 let group = blocked.command.group;
                 connections.ask_by(
@@ -201,6 +208,7 @@ impl Blocking {
         let Some(blocked) = self.waiters.get_mut(&number) else { return };
         let was_queued = blocked.command.is_queued();
         blocked.phase = Phase::Parked;
+        connections[blocked.index].reservation.end_at(0);
         connections.touch(blocked.index); // messages may have waited for this answer
         match outcome {
             Outcome::Done if blocked.command.waits_on(reply) => {
@@ -287,7 +295,12 @@ impl Blocking {
         index: usize,
         reply: &'static [u8],
     ) -> bool {
-        let Some(number) = connections.get(index).and_then(|client| client.waiter()) else { return false };
+        if let Some(wait) = connections[index].replica_wait() {
+            wait.ending = Some(reply);
+            connections.touch(index);
+            return true;
+        }
+        let Some(number) = connections[index].waiter() else { return false };
         self.waiters.entry(number).and_modify(|blocked| blocked.ending = Some(reply));
         self.advance(connections, number);
         true

@@ -1,27 +1,31 @@
 //! WAIT and WAITAOF: how many other nodes have a client's writes.
+//!
+//! The leaders of the written groups are asked in *rounds*, once the client's earlier commands are answered.
+//! A round lasts at most as long as the client has waited before it. So a leader soon forgets a client that
+//! has left, and the command outlives a change of the leader.
 
 use std::time::Duration;
 
-use raft::{GroupId, Time};
+use raft::GroupId;
 
 use crate::clients::Clients;
-use crate::clients::bodies::{RequestBody, Requests};
-use node::request::control::{replicas_in_answer, replicas_request};
-use node::request::{Kind, ReplyTo, RequestHead};
-use redis::Gather;
+use crate::clients::connection::Suspension;
+use crate::clients::connection::replica_wait::ReplicaWait;
+use node::request::control::replicas_request;
+use node::request::{Kind, Outcome, Purpose, ReplyTo, RequestHead, Ticket};
 
 impl Clients {
-    /// Asks the leader of each group that the client has written to how many other nodes have its log. A
-    /// client that has written nothing gets the number of other reachable nodes, as far as a group has replicas. The reply's beginning is in `scratch`.
-    pub(crate) fn wait_for_replicas(
+    /// Suspends a client whose command ends at `command_end` of its arrival. A client that has written
+    /// nothing gets the number of other reachable nodes at once, as far as a group has replicas. The reply's
+    /// beginning is in `scratch`.
+    pub(crate) fn begin_wait(
         &mut self,
         index: usize,
-        (replicas, timeout): (u64, Option<Duration>),
-        deadline: Time,
-        requests: &mut Requests<'_>,
+        command_end: usize,
+        wanted: u64,
+        timeout: Option<Duration>,
     ) {
         let client = &mut self.connections[index];
-        let groups: Vec<GroupId> = client.written.groups(self.view.ranges.all()).collect();
         let nodes = self.directory.nodes.all();
         let copies = self
             .directory
@@ -30,7 +34,7 @@ impl Clients {
             .replicas
             .filter(|_| !runtime::mutant!("wait.counts_all_nodes"))
             .map_or(nodes.len(), |replicas| nodes.len().min(replicas.into()));
-        if groups.is_empty() {
+        if client.written.groups(self.view.ranges.all()).next().is_none() {
             let others = nodes.iter().filter(|facts| facts.node != self.directory.node);
             let reachable = others
                 .filter(|facts| self.directory.nodes.is_reachable(facts.node))
@@ -39,16 +43,56 @@ impl Clients {
             net::resp::reply::integer(&mut self.scratch, i64::try_from(reachable).unwrap_or(i64::MAX));
             return client.replies.push(&self.scratch, &mut client.out);
         }
-        let reply = client.replies.reserve();
-        // An acknowledged write is on a quorum, so at least this many other nodes have it.
         let known = u16::try_from(copies / 2).unwrap_or(u16::MAX);
-        let gather = Gather::replicas_behind(self.scratch.clone(), groups.len(), known, replicas_in_answer);
-        client.replies.begin_gather(reply, gather);
-        for (part, group) in (0..).zip(groups) {
-            let reply_to = ReplyTo::part(client.socket, reply, part);
-            let (deadline, bytes) = replicas_request(deadline, replicas, timeout);
-            let head = RequestHead::new(group, Kind::Control, reply_to, deadline);
-            requests.push((head, RequestBody::Owned(bytes)));
+        let wait = ReplicaWait::new(self.scratch.clone(), wanted, timeout, known);
+        client.suspend(Suspension::AwaitingReplicas(Box::new(wait)), command_end);
+        let blocked = &self.connections.metrics().blocked_clients;
+        blocked.set(blocked.get() + 1);
+    }
+
+    /// Takes the next step of a client's WAIT, if one is due: its reply, or a round.
+    #[cold]
+    pub(crate) fn advance_wait(&mut self, index: usize) {
+        let (now, deadline) = (self.connections.now, self.connections.deadline());
+        let client = &mut self.connections[index];
+        let Some((number, Suspension::AwaitingReplicas(wait))) = &client.suspended else { return };
+        let (socket, number, is_due) = (client.socket, *number, wait.is_due(now));
+        if let Some(reply) = wait.reply(client.has_left(), client.is_dismissed(), now) {
+            self.uncount_wait();
+            return self.connections.resume(index, &reply);
         }
+        if client.replies.first() != number {
+            return;
+        }
+        client.replies.pass_front(&mut client.out);
+        if !is_due {
+            return;
+        }
+        let groups: Vec<GroupId> = client.written.groups(self.view.ranges.all()).collect();
+        let Some(wait) = client.replica_wait() else { return };
+        let time = wait.begin_round(now, groups.len());
+        let (deadline, bytes) = replicas_request(deadline, wait.wanted, Some(time));
+        let reply_to = ReplyTo::Client(Ticket::new(socket, number, Purpose::Replicas));
+        for group in groups {
+            self.connections.ask(RequestHead::new(group, Kind::Control, reply_to, deadline), bytes.clone());
+        }
+    }
+
+    /// Handles a leader's answer, unless its command has ended.
+    #[cold]
+    pub(crate) fn on_replicas_answer(&mut self, to: Ticket, outcome: Outcome, answer: &[u8]) {
+        let now = self.connections.now;
+        if let Some(client) = self.connections.touch_socket(to.socket)
+            && let Some((number, Suspension::AwaitingReplicas(wait))) = &mut client.suspended
+            && *number == to.reply
+        {
+            wait.on_answer(now, outcome, answer);
+        }
+    }
+
+    /// Takes a WAIT that ends out of the blocked clients.
+    pub(crate) fn uncount_wait(&self) {
+        let blocked = &self.connections.metrics().blocked_clients;
+        blocked.set(blocked.get() - 1);
     }
 }

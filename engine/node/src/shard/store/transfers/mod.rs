@@ -172,7 +172,7 @@ impl<D: Disk> Transfers<D> {
         }
         let socket = match &input {
             Input::Connected { socket } | Input::Sent { socket, .. } | Input::Ended { socket, .. } => *socket,
-            Input::NotConnected { socket, .. } => *socket,
+            Input::NotConnected { socket, .. } | Input::SendFailed { socket } => *socket,
             Input::PeerData { socket, .. } => *socket,
             Input::ClientAccepted { .. }
             | Input::ClientRelocated { .. }
@@ -191,7 +191,9 @@ impl<D: Disk> Transfers<D> {
         match input {
             Input::Connected { .. } => link.connected(now, socket, local),
             Input::Sent { .. } => link.sent(now, socket),
-            Input::Ended { .. } | Input::NotConnected { .. } => link.closed(now, socket),
+            Input::Ended { .. } | Input::SendFailed { .. } | Input::NotConnected { .. } => {
+                link.closed(now, socket)
+            }
             Input::PeerData { buffer, filled, .. } => link.received(now, socket, buffer, filled, local),
             other => return Some(other),
         }

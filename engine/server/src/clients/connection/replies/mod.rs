@@ -224,6 +224,17 @@ impl ReplyQueue {
         }
     }
 
+    /// Drops the long replies at the front, which no client will read.
+    #[cold]
+    pub(crate) fn drop_long(&mut self, out: &mut Vec<u8>) {
+        while let Some(Pending::Long(reply)) = self.pending.front() {
+            self.waiting_bytes -= reply.bytes();
+            self.pending.pop_front();
+            self.first += 1;
+            self.release(out);
+        }
+    }
+
     /// Discards the answer of a waiting reply. Returns whether the reply is open: one without bytes stays as it is.
     fn reopen(&mut self, number: u64) -> bool {
         let Some(pending) = self.find(number) else { return false };

@@ -1,0 +1,319 @@
+//! A shard's room for replies: how many requests that may have long replies are under way at a time.
+//!
+//! The size of a reply is unknown until its command has run, and a popped value cannot be asked for again. So
+//! such a request *reserves* room before it goes to its group, and its connection waits in a queue if there
+//! is none. Two limits make the room:
+//!
+//! - The unread replies, and one answer of the longest recent size for each reservation, fit the shard's
+//!   limit.
+//! - A *window* follows the number of requests that the clients have had under way. It keeps a sudden burst,
+//!   whose sizes no answer has shown yet, from going out all at once.
+//!
+//! Slow readers are closed if they keep the queue waiting. Other clients are closed only as a last resort.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+
+use redis::table::{ReplyClass, find};
+use runtime::SocketId;
+
+use super::limits::SHARD_REQUESTS_MAX;
+use super::replies::ReplyQueue;
+use super::{Connection, Usage};
+use crate::clients::Clients;
+use node::base::io::Action;
+use node::options::budget;
+
+/// Whether a command needs a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Demand {
+    /// A group may answer it with values.
+    Long,
+    /// Its reply is always short.
+    Short,
+    /// It is about the connection or the node, like PING and SCRIPT KILL.
+    Local,
+}
+
+impl Demand {
+    pub(crate) fn of(words: &[&[u8]]) -> Demand {
+        let Some(row) = words.first().and_then(|name| find(name)) else { return Demand::Local };
+        match ReplyClass::of_row(row, words) {
+            ReplyClass::Short => Demand::Short,
+            ReplyClass::Read => Demand::Long,
+            ReplyClass::Other if row.work.is_some() && row.subcommands.is_empty() => Demand::Long,
+            ReplyClass::Other if row.name == "exec" => Demand::Long,
+            ReplyClass::Other => Demand::Local,
+        }
+    }
+}
+
+/// A connection's place in the queue for room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Place {
+    #[default]
+    Outside,
+    Waiting,
+    /// It has left the queue with room for one request.
+    Granted,
+}
+
+/// The room that one connection has reserved.
+#[derive(Default)]
+pub(crate) struct Reservation {
+    /// At most this many of the replies before the number `before` have room reserved.
+    count: usize,
+    before: u64,
+    place: Place,
+}
+
+impl Reservation {
+    /// The number of reservations whose answers are still to come.
+    #[inline]
+    pub(crate) fn open(&self, replies: &ReplyQueue) -> usize {
+        let ahead = self.before.saturating_sub(replies.first());
+        let ahead = usize::try_from(ahead).unwrap_or(usize::MAX).min(replies.len());
+        // An answer that waits in the queue counts by its bytes.
+        ahead.saturating_sub(usize::from(replies.waiting_bytes() > 0)).min(self.count)
+    }
+
+    /// Ends the reservations from the reply `number` on.
+    pub(crate) fn end_at(&mut self, number: u64) {
+        self.before = self.before.min(number);
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.place == Place::Waiting
+    }
+}
+
+/// The room of one shard.
+pub(crate) struct ReplyRoom {
+    /// The limit on the unread bytes of all connections.
+    bytes_max: usize,
+    /// The size of the longest recent answer. It decays with every tick.
+    longest_bytes: usize,
+    window: usize,
+    /// The unread bytes of all connections at the end of the last turn.
+    unread_bytes: usize,
+    /// The reservations that this turn may still make, and those that are made.
+    left: usize,
+    used: usize,
+    /// The most reservations since the last tick.
+    peak: usize,
+    /// The connections that wait for room, oldest first. Some may have closed.
+    queue: VecDeque<SocketId>,
+}
+
+impl ReplyRoom {
+    pub(crate) fn new(bytes_max: usize) -> ReplyRoom {
+        let queue = VecDeque::new();
+        let mut room = ReplyRoom {
+            bytes_max,
+            longest_bytes: 1,
+            window: 0,
+            unread_bytes: 0,
+            left: 0,
+            used: 0,
+            peak: 0,
+            queue,
+        };
+        room.set_window(0);
+        room.measure(Usage::default());
+        room
+    }
+
+    /// The most unread bytes that a shard holds between two turns.
+    pub(crate) fn ceiling(&self) -> usize {
+        budget::unread_bytes_ceiling(self.bytes_max)
+    }
+
+    pub(crate) fn queued(&self) -> impl Iterator<Item = SocketId> {
+        self.queue.iter().copied()
+    }
+
+    /// Sets the window within its bounds. At the least it has as many requests as the ceiling holds of the
+    /// longest value.
+    fn set_window(&mut self, window: usize) {
+        let least = (self.ceiling() / redis::ELEMENT_BYTES_MAX).max(1);
+        self.window = window.min(self.fitting(0)).min(2 * SHARD_REQUESTS_MAX).max(least);
+    }
+
+    /// How many answers of the longest recent size may follow these unread bytes.
+    fn fitting(&self, unread_bytes: usize) -> usize {
+        self.bytes_max.saturating_sub(unread_bytes).div_ceil(self.longest_bytes)
+    }
+
+    /// Notes the size of an answer that is not short.
+    pub(crate) fn on_answer(&mut self, bytes: usize) {
+        if bytes > self.longest_bytes {
+            self.longest_bytes = bytes;
+            self.set_window(self.window);
+        }
+    }
+
+    /// Widens the window for a short request that has found it full. Only then is each command examined,
+    /// which a steady load is not to pay for.
+    pub(crate) fn widen(&mut self) {
+        self.set_window(self.window.saturating_add(1));
+        self.count_left();
+    }
+
+    /// Sets the room of the next turn. While connections wait, the window grows with every answer.
+    #[inline]
+    fn measure(&mut self, usage: Usage) {
+        self.peak = self.peak.max(self.used);
+        if !self.queue.is_empty() {
+            self.set_window(self.window.saturating_add(self.used.saturating_sub(usage.reservations)));
+        }
+        (self.used, self.unread_bytes) = (usage.reservations, usage.unread_bytes);
+        self.count_left();
+    }
+
+    #[inline]
+    fn count_left(&mut self) {
+        self.left = self.window.min(self.fitting(self.unread_bytes)).saturating_sub(self.used);
+    }
+
+    /// Forgets a part of the past. A full window doubles, so that requests which wait for a group without a
+    /// leader do not hold up the others.
+    pub(crate) fn tick(&mut self) {
+        self.longest_bytes -= self.longest_bytes / 8;
+        let peak = std::mem::take(&mut self.peak);
+        self.set_window((2 * peak).max(self.window - self.window.div_ceil(8)));
+    }
+
+    /// Reserves room for a client's next `commands`, if all of them fit. A connection needs at most
+    /// `firm_max` reservations, since its further requests are speculative or short.
+    #[inline]
+    pub(crate) fn reserve_all(&mut self, client: &mut Connection, commands: usize, firm_max: usize) -> bool {
+        let open = client.reservation.open(&client.replies);
+        let count = (open + commands).min(firm_max).max(open);
+        let fits = self.take(&mut client.reservation, count - open);
+        if fits {
+            client.reservation.before = client.replies.next() + commands as u64;
+        }
+        client.reservation.count = if fits { count } else { open };
+        fits
+    }
+
+    /// Reserves room for one more request, whose reply has this number. False: the client waits in the queue.
+    pub(crate) fn reserve(&mut self, client: &mut Connection, reply: u64, firm_max: usize) -> bool {
+        let reservation = &mut client.reservation;
+        let more = usize::from(reservation.count < firm_max);
+        let fits = !reservation.is_waiting() && self.take(reservation, more);
+        if fits {
+            (reservation.count, reservation.before) = (reservation.count + more, reply + 1);
+        } else if std::mem::replace(&mut reservation.place, Place::Waiting) != Place::Waiting {
+            self.queue.push_back(client.socket);
+        }
+        fits
+    }
+
+    /// Reserves room for an attempt of a client's blocking command. The first attempt has its room from the
+    /// parser. False: the client waits in the queue.
+    pub(crate) fn reserve_attempt(&mut self, client: &mut Connection, is_first: bool) -> bool {
+        let Some((reply, _)) = client.suspended else { return false };
+        let open = client.reservation.open(&client.replies);
+        client.reservation.count = open + usize::from(is_first);
+        if is_first {
+            client.reservation.before = reply + 1;
+        }
+        is_first || self.reserve(client, reply, usize::MAX)
+    }
+
+    /// Takes `count` reservations out of the room that is left, and the one that the queue has granted.
+    #[inline]
+    fn take(&mut self, reservation: &mut Reservation, count: usize) -> bool {
+        let is_granted = reservation.place == Place::Granted;
+        let count = count.saturating_sub(usize::from(is_granted));
+        let fits = count <= self.left || runtime::mutant!("replies.room_ignored");
+        if fits {
+            (self.left, self.used) = (self.left.saturating_sub(count), self.used + count);
+            if is_granted {
+                reservation.place = Place::Outside;
+            }
+        }
+        fits
+    }
+}
+
+impl Clients {
+    /// Ends a turn: keeps the unread bytes below the ceiling, and gives the room that is left to the queue.
+    #[inline]
+    pub(crate) fn share_reply_room(&mut self, actions: &mut Vec<Action>) {
+        if self.usage.unread_bytes > self.connections.reply_room.bytes_max {
+            self.close_for_memory(actions);
+        }
+        self.connections.reply_room.measure(self.usage);
+        if !self.connections.reply_room.queue.is_empty() {
+            self.grant_reply_room();
+        }
+    }
+
+    #[cold]
+    fn grant_reply_room(&mut self) {
+        while self.connections.reply_room.left > 0
+            && let Some(socket) = self.connections.reply_room.queue.pop_front()
+        {
+            let Some(index) = self.connections.find(socket) else { continue };
+            let room = &mut self.connections.reply_room;
+            (room.left, room.used) = (room.left - 1, room.used + 1);
+            let client = &mut self.connections[index];
+            client.reservation.place = Place::Granted;
+            self.parsing.schedule(index, client);
+            if let Some(number) = client.waiter() {
+                self.blocking.advance(&mut self.connections, number);
+            }
+        }
+    }
+
+    /// The last resort, for bytes that no queue has held back: messages, and answers far longer than
+    /// expected.
+    #[cold]
+    fn close_for_memory(&mut self, actions: &mut Vec<Action>) {
+        let (limit, ceiling) = (self.connections.reply_room.bytes_max, self.connections.reply_room.ceiling());
+        if self.usage.message_bytes > limit {
+            let why = "the subscribers of this shard have too many messages unread";
+            self.close_largest(|client| client.counted.message_bytes, limit, why, actions);
+        }
+        if self.usage.unread_bytes > ceiling {
+            let why = "the replies of this shard have outgrown its memory";
+            self.close_largest(|client| client.counted.unread_bytes, ceiling, why, actions);
+        }
+    }
+
+    /// Closes slow readers if other clients wait for their room. Half of the room is left to them.
+    pub(crate) fn close_slow_readers(&mut self, actions: &mut Vec<Action>) {
+        let room = &self.connections.reply_room;
+        if !room.queue.is_empty() && room.fitting(self.usage.unread_bytes) <= self.usage.reservations {
+            let held =
+                |client: &Connection| if client.sender.is_slow() { client.counted.unread_bytes } else { 0 };
+            let why = "it reads its replies slowly, and other clients wait for their memory";
+            self.close_largest(held, room.bytes_max / 2, why, actions);
+        }
+    }
+
+    /// Closes the connections with the most `bytes` until the others have at most `limit` together.
+    fn close_largest(
+        &mut self,
+        bytes: impl Fn(&Connection) -> usize,
+        limit: usize,
+        why: &str,
+        actions: &mut Vec<Action>,
+    ) {
+        let held = |index| self.connections.get(index).map(|client| (bytes(client), index));
+        let mut all: Vec<(usize, usize)> = self.connections.indexes().filter_map(held).collect();
+        all.sort_unstable_by_key(|one| Reverse(*one));
+        let mut total: usize = all.iter().map(|(bytes, _)| bytes).sum();
+        for (bytes, index) in all {
+            if total <= limit {
+                return;
+            }
+            let address = self.connections[index].session.address;
+            tracing::warn!(%address, bytes, "closing the connection of a client: {why}");
+            self.close(index, actions);
+            total -= bytes;
+        }
+    }
+}
