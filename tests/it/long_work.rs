@@ -40,6 +40,11 @@ fn a_script_that_is_cut_short_changes_nothing() {
 }
 
 #[test]
+fn a_killed_script_stays_dead() {
+    simulated(long_work::a_killed_script_stays_dead);
+}
+
+#[test]
 fn an_endless_script_ends_at_its_time_or_by_a_kill_at_any_node_and_others_only_wait() {
     let cluster = start(Options { groups: Some(1), ..Options::default() });
     let mut clients = [1, 2, 3].map(|node| connect(cluster.address(node)));

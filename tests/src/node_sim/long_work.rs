@@ -146,6 +146,38 @@ pub fn a_script_that_is_cut_short_changes_nothing(mut random: Rng, trace: Trace)
     script.end();
 }
 
+/// A script is killed, and its leader is replaced before it can answer. The next leader does not run the
+/// script.
+pub fn a_killed_script_stays_dead(mut random: Rng, trace: Trace) {
+    let mut script = three_slow(&mut random, trace);
+    for is_at_leader in [false, true] {
+        script.pass(8_000_000); // the group has gone to its preferred leader
+        let leader = script.leader().expect("the group is calm");
+        let own = if is_at_leader { leader } else { (leader + random.usize(1..3)) % 3 };
+        script.send(own, &["EVAL \"while true do end\" 0".to_owned()]);
+        script.pass(500_000);
+        script.claim(is_busy(&script.world, leader), "the script runs");
+        script.send_aside(own, "SCRIPT KILL");
+        script.world.run_while(script.now_us() + LONG_US, |world| is_busy(world, leader));
+        script.cut(&[leader]);
+        let (others, until_us) = ([1, 2].map(|step| (leader + step) % 3), script.now_us() + LONG_US);
+        script.world.run_while(until_us, |world| !others.iter().any(|other| leads(world, *other)));
+        script.heal();
+        script.pass(LONG_US);
+        let runs = (0..3).any(|machine| is_busy(&script.world, machine));
+        script.claim(!runs, "the killed script runs again");
+        // A node that was cut off for too long closes the connection instead.
+        let replies = script.replies(usize::from(script.is_connected()));
+        script.claim(replies.iter().all(|reply| reply.error_code().is_some()), &format!("{replies:?}"));
+    }
+    script.end();
+}
+
+fn leads(world: &World, machine: usize) -> bool {
+    let Process::Up(node) = &world.machines[machine].process else { return false };
+    node.raft(0, GROUP).is_some_and(raft::Raft::is_leader)
+}
+
 fn is_busy(world: &World, machine: usize) -> bool {
     matches!(&world.machines[machine].process, Process::Up(node) if node.is_busy(0, GROUP))
 }

@@ -22,6 +22,7 @@ use redis::{ClusterView, Command, pieces};
 
 use super::Clients;
 use super::bodies::{RequestBody, Requests};
+use super::connection::errors;
 use crate::kv::round::SHORT_BYTES_MAX;
 use packing::{Packed, Packer, partition_of_script};
 use policy::{Policy, Scripts};
@@ -251,6 +252,12 @@ impl Clients {
                 killed.extend(places.iter().filter_map(|place| packed.script_at(u32::from_le_bytes(*place))));
                 Serial::Commands
             }
+            // Its leader has changed after a kill.
+            (Outcome::Done, None) if answer == errors::killed() => {
+                let scripts = packed.singles().into_iter().filter(|single| single.head.kind == Kind::Decide);
+                killed.extend(scripts.filter_map(|script| script.head.reply_to.ticket()));
+                Serial::Commands
+            }
             (Outcome::Done, None) => return fail(self, Outcome::Unknown),
             // A link may have had no room for the answer.
             (Outcome::Unknown, _) if packed.only_reads() => Serial::LargeValues,
@@ -271,7 +278,7 @@ impl Clients {
         }
         for (to, single) in packed.tickets().zip(packed.singles()) {
             match killed.contains(&to) && !runtime::mutant!("round.killed_runs_again") {
-                true => self.on_answer(to, outcome, format!("-{}\r\n", redis::KILLED).into_bytes().into()),
+                true => self.on_answer(to, outcome, errors::killed().into()),
                 false => self.bundling.ready.push(single),
             }
         }

@@ -70,6 +70,11 @@ pub(crate) const NO_LOGIN: &[u8] =
 /// The connection limit is reached. The text is Redis's.
 pub(crate) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// Ends a script that SCRIPT KILL has stopped, or may have stopped.
+pub(crate) fn killed() -> Vec<u8> {
+    format!("-{}\r\n", redis::KILLED).into()
+}
+
 /// Refuses a command of more than `bytes_max`.
 pub(crate) fn too_large(bytes_max: usize) -> Vec<u8> {
     let mib = bytes_max >> 20;

@@ -77,7 +77,8 @@ impl Clients {
     ) {
         let mut counts = match **what {
             Broadcast::KillScripts => {
-                SubscriberCounts::received(host.kill_scripts() + self.cross_group.transactions.kill_scripts())
+                let at_leaders = host.kill_scripts(&crate::clients::connection::errors::killed());
+                SubscriberCounts::received(at_leaders + self.cross_group.transactions.kill_scripts())
             }
             Broadcast::Clients { asker, ref words } => {
                 let answer = redis::clients_ask(asker, words)

@@ -241,6 +241,10 @@ impl<D: Disk> Intake<'_, D> {
             if !router.is_open_to(target) || router.is_backing_off(target.node, self.turn.now) {
                 return self.resolve_doubts(group, target);
             }
+            router.end_killed(target, &mut self.turn.answers);
+            if !router.has_held() {
+                return;
+            }
             if router.first_held().is_some_and(is_bundle_of_scripts)
                 && let Some(replica) = &mut replica
             {

@@ -156,6 +156,11 @@ impl Forwarded {
         self.is_empty() || self.target == Some(target) && !self.is_stalled()
     }
 
+    /// The leader that has the requests.
+    pub(super) fn target(&self) -> Option<Target> {
+        self.target
+    }
+
     /// [`Routing::awaited`](crate::request::Routing) for a request that gets the number `sequence`.
     pub(crate) fn awaited(&self, sequence: u64) -> u16 {
         self.list

@@ -9,6 +9,7 @@ mod barriers;
 mod forwarded;
 mod forwarding;
 mod guest;
+mod kills;
 mod writers;
 
 use std::collections::VecDeque;
@@ -56,6 +57,7 @@ pub(crate) struct Router {
     backoff: Option<(NodeId, Time)>,
     guest: Option<Box<Guest>>,
     writers: Writers,
+    kill: Option<kills::Kill>,
     /// No request times out before the first, because the group does long work; nor before the second, because it makes progress.
     works_until: Time,
     flows_until: Time,
