@@ -32,6 +32,8 @@ fn mistakes_are_named() {
         (&["--random-values", "--verify"], "--verify"),
         (&["--command=EXPIRE k __rand_int_9_1__"], "the smallest integer and then the largest"),
         (&["--command=EXPIRE k __rand_int_9__"], "__rand_int_60_3600__"),
+        (&["--command=SET __Key__ __data__"], "__Key__ is no placeholder"),
+        (&["--command=GET __rand_1st__"], "__rand_1st__ is no placeholder"),
         (&["--shares=read=1"], "--ycsb"),
         (&["--ycsb=a", "--shares=write=1"], "none of read, update"),
         (&["--ycsb=a", "--shares=read=0.5"], "no whole number"),
@@ -89,6 +91,28 @@ fn random_integers_are_integers_for_redis() {
     let target = format!("--target={}", redis.address);
     let zeros = ringraft(&["bench", &target, "--warmup=0s", "-n=5", "--command=SET k v EX __rand_int__"]);
     assert!(String::from_utf8_lossy(&zeros.stdout).contains("for an integer write __rand_int_MIN_MAX__"));
+}
+
+#[test]
+fn a_result_accounts_for_all_that_was_sent() {
+    let Some(redis) = Redis::start() else { return };
+    let target = format!("--target={}", redis.address);
+    let bench = |flags: &[&str]| stdout(&[&["bench", &target, "-n=1000", "-P=10", "-c=5"], flags].concat());
+    assert!(!bench(&["--command=RPUSH q x"]).contains("warm-up"));
+    assert_eq!(integer(redis.ask("LLEN q")), 1000);
+
+    let json = bench(&["--command=RPUSH w x", "--warmup=200ms", "--json"]);
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(json["warmup_requests"], integer(redis.ask("LLEN w")) - 1000);
+    assert_eq!(json["empty_writes"], 0);
+
+    redis.ask("LTRIM q 0 299");
+    assert!(bench(&["--command=LPOP q"]).contains("700 of 1,000 writes were answered with nil"));
+    assert!(!bench(&["--reads=0"]).contains("answered with nil"));
+    assert!(
+        bench(&["--command=SET k:__id__ 1"])
+            .contains("NO PLACEHOLDER: every request had the same text for __id__")
+    );
 }
 
 #[test]

@@ -297,6 +297,13 @@ fn a_sweep_saturates_each_side_and_marks_its_knee() {
     }
     let page = std::fs::read_to_string(&file).unwrap();
     assert_eq!(["<circle", "<td>knee"].map(|mark| page.matches(mark).count()), [2 * knees, knees]);
+    // A card's ratio is that of the highest rates kept, so it stands beside that figure.
+    for rate in [&json, &json["versus"][0]].iter().filter_map(|side| side["kept_per_second"].as_f64()) {
+        assert!(
+            page.replace(',', "").contains(&format!("<strong>{rate:.0}</strong> per second kept")),
+            "{page}"
+        );
+    }
     assert!(page.contains("&lt;b&gt; at") && !page.contains("<b>") && !page.contains("NaN"), "{page}");
 
     let target = format!("--target={}", redis.address);

@@ -101,8 +101,9 @@ pub struct BenchArgs {
     /// Measure this many requests, however long it takes
     #[arg(long, short = 'n', value_name = "N", conflicts_with = "duration")]
     pub requests: Option<u64>,
-    /// Load before the measured part
+    /// Load before the measured part; none with --requests, unless it is given
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = quantity::parse_duration)]
+    #[arg(default_value_if("requests", ArgPredicate::IsPresent, "0s"))]
     pub warmup: Duration,
     /// Write every key once before that; with --command by the first command
     #[arg(long)]

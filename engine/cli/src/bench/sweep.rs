@@ -59,7 +59,7 @@ impl Outcome for Curve {
     }
 
     fn body(sides: &[Measured<Curve>]) -> String {
-        let lead = |curve: &Curve| (curve.knee.map(|knee| whole(knee.per_second)), "per second at the knee");
+        let lead = |curve: &Curve| (curve.headline().1.map(whole), "per second kept");
         format!(
             "{}\n<h2>Latency over the offered rate</h2>\n\
             <p>A ring marks the knee, above which the median grows faster than the rate. \

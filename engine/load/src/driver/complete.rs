@@ -121,7 +121,7 @@ impl Worker {
             (Class::Read, Reply::Null) | (Class::Write, Reply::Simple(_)) => None,
             _ => return self.failed(operation, ODD, Outcome::Unknown, Cause::BadAnswer),
         };
-        self.count(&operation, value.is_some(), request.sent_ns, now_ns);
+        self.count(&operation, !matches!(reply, Reply::Null), request.sent_ns, now_ns);
         self.note(shared, &operation, value, now_ns);
     }
 
@@ -134,7 +134,10 @@ impl Worker {
                 self.stats.misses += u64::from(!found);
                 &mut self.stats.reads
             }
-            Class::Write => &mut self.stats.writes,
+            Class::Write => {
+                self.stats.empty_writes += u64::from(!found);
+                &mut self.stats.writes
+            }
         };
         class.record(operation.due_ns, sent_ns, now_ns);
         self.recent.add(now_ns.saturating_sub(operation.due_ns), 1);

@@ -169,9 +169,8 @@ impl Run {
         self.workload.pace = pace;
         let preloads = std::mem::take(&mut self.workload.preload);
         let preload = preloads.then(|| self.phase(Phase::Preload, observer)).transpose()?;
-        if !self.workload.warmup.is_zero() {
-            self.phase(Phase::Warmup, observer)?;
-        }
+        let warms_up = !self.workload.warmup.is_zero();
+        let warmup = warms_up.then(|| self.phase(Phase::Warmup, observer)).transpose()?;
         let started_us = whole_us(UNIX_EPOCH.elapsed().unwrap_or_default());
         let measured = self.phase(Phase::Measure, observer)?;
         if self.workload.verify {
@@ -188,6 +187,7 @@ impl Run {
             measured,
             verdict,
             end: self.end.clone(),
+            warmup_requests: warmup.map_or(0, |warmup| warmup.stats.completed()),
             preload_per_second: preload.map(|preload| per_second(preload.stats.completed(), preload.elapsed)),
         })
     }

@@ -52,6 +52,11 @@ impl FromStr for Command {
         if let Some(name) = STATEFUL.iter().find(|name| line.starts_with(&format!("{name} "))) {
             return Err(format!("{name} changes the state of its connection, so it cannot be load"));
         }
+        if let Some(word) = pattern::unknown(text).into_iter().find(|word| pattern::is_misspelt(word)) {
+            return Err(format!(
+                "{word} is no placeholder: write __key__, __rand_int__, __rand_int_MIN_MAX__ or __data__"
+            ));
+        }
         let pieces = words.iter().map(|word| pattern::pieces(word)).collect::<Result<_, _>>()?;
         Ok(Command { text: text.trim().to_owned(), words, pieces })
     }

@@ -5,7 +5,7 @@ pub(crate) mod encode;
 pub mod keys;
 pub mod ledger;
 pub(crate) mod options;
-mod pattern;
+pub(crate) mod pattern;
 pub(crate) mod rates;
 pub(crate) mod requests;
 pub mod schedule;

@@ -11,6 +11,13 @@ use tool::connection::resp;
 /// The beginning of `__rand_int_MIN_MAX__`.
 const INTEGER: &str = "__rand_int_";
 
+/// The placeholders without arguments.
+const PLAIN: [(&str, Piece); 3] = [
+    ("__key__", Piece::Number(Number::Key)),
+    ("__rand_int__", Piece::Number(Number::Random)),
+    ("__data__", Piece::Data),
+];
+
 /// A placeholder for the twelve digits of a key's number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Number {
@@ -58,12 +65,7 @@ pub(super) fn pieces(mut word: &str) -> Result<Vec<Piece>, String> {
 
 /// The placeholder with which `text` begins, and the text after it.
 fn placeholder(text: &str) -> Result<Option<(Piece, &str)>, String> {
-    let plain = [
-        ("__key__", Piece::Number(Number::Key)),
-        ("__rand_int__", Piece::Number(Number::Random)),
-        ("__data__", Piece::Data),
-    ];
-    let found = plain.into_iter().find_map(|(name, piece)| Some((piece, text.strip_prefix(name)?)));
+    let found = PLAIN.into_iter().find_map(|(name, piece)| Some((piece, text.strip_prefix(name)?)));
     let (None, Some(bounds)) = (&found, text.strip_prefix(INTEGER)) else { return Ok(found) };
     let integer = bounds.split_once("__").and_then(|(bounds, rest)| {
         let (min, max) = bounds.split_once('_')?;
@@ -73,6 +75,28 @@ fn placeholder(text: &str) -> Result<Option<(Piece, &str)>, String> {
     integer.map(Some).ok_or_else(|| {
         format!("{text} needs the smallest integer and then the largest, as in {INTEGER}60_3600__")
     })
+}
+
+/// The parts of a text that have the form `__word__` and are no placeholders.
+pub(crate) fn unknown(text: &str) -> Vec<&str> {
+    let (mut found, mut rest) = (Vec::new(), text);
+    while let Some(at) = rest.find("__") {
+        rest = &rest[at..];
+        let word = rest[2..].split_once("__").map(|(word, _)| word).filter(|word| {
+            word.starts_with(|first: char| first.is_ascii_alphabetic())
+                && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+        });
+        let (skipped, after) = rest.split_at(word.map_or(1, |word| word.len() + 4));
+        found.extend(word.filter(|_| placeholder(rest).is_ok_and(|known| known.is_none())).map(|_| skipped));
+        rest = after;
+    }
+    found
+}
+
+/// Whether an [unknown] word is surely meant as a placeholder: one of ours in another case, or of another tool.
+pub(super) fn is_misspelt(word: &str) -> bool {
+    let word = word.to_ascii_lowercase();
+    word.starts_with("__rand") || PLAIN.iter().any(|(name, _)| *name == word)
 }
 
 /// What `__data__` becomes.
@@ -220,6 +244,12 @@ mod tests {
     use super::super::source::Class;
     use super::*;
     use tool::connection::resp::Reply;
+
+    #[test]
+    fn words_that_only_look_like_placeholders_are_found() {
+        let text = "SET a___key____id__ __rand_int_-1_5__ __keyspace@0__ __é__ __index __Data__ ____";
+        assert_eq!(unknown(text), ["__id__", "__Data__"]);
+    }
 
     #[test]
     fn the_routed_key_is_the_key_that_is_sent() {

@@ -107,7 +107,8 @@ impl Curve {
         };
         let none_kept = self.knee.is_none() && !self.steps.is_empty();
         let saturated = none_kept.then(|| "SATURATED: no rate was kept".to_owned());
-        saturated.into_iter().chain(self.steps.iter().flat_map(of_step)).collect()
+        let literal = self.steps.iter().find_map(|step| step.findings.literal_words());
+        saturated.into_iter().chain(literal).chain(self.steps.iter().flat_map(of_step)).collect()
     }
 
     pub(crate) fn new(mut steps: Vec<Step>, interrupted: bool) -> Curve {
@@ -144,6 +145,10 @@ impl Curve {
             self.kept_per_second.map(|rate| format!("highest rate kept: {} per second", whole(rate))),
         );
         lines.extend(self.steps.iter().filter_map(Step::stall));
+        lines.extend(self.steps.iter().filter_map(|step| {
+            let text = step.findings.empty_writes_text()?;
+            Some(format!("at {} per second: {text}", whole(step.offered_per_second)))
+        }));
         let error = self.steps.iter().find_map(|step| step.findings.first_error.as_ref());
         lines.extend(error.map(|text| format!("first error: {text}")));
         lines.extend(

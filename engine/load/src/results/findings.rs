@@ -3,8 +3,10 @@
 use super::report::{ClassReport, Measured, Percentiles, Report, micros, whole};
 use super::stats::Class;
 use super::timeline::{Interval, longest_outage};
+use crate::plan::pattern;
 use serde::Serialize;
 use std::time::Duration;
+use tool::terminal::quantity::grouped;
 
 /// A latency curve has this many points for each nine of its percentile.
 const POINTS_PER_NINE: u32 = 10;
@@ -30,6 +32,10 @@ pub struct Findings {
     pub timeline: Vec<Interval>,
     /// Keys per second of the preload, if there was one.
     pub preload_per_second: Option<f64>,
+    /// The requests that succeeded in the warm-up, which no other figure counts.
+    pub warmup_requests: u64,
+    /// The measured writes that were answered with nil or an empty list, such as pops that found nothing.
+    pub empty_writes: u64,
     /// The text of the server's first error in the measured part.
     pub first_error: Option<String>,
 }
@@ -82,9 +88,23 @@ impl Findings {
         self.report.rows(self.operations.iter().map(|operation| (operation.name.as_str(), &operation.class)))
     }
 
-    /// The findings that a reader must not miss: those of the report, and the longest outage.
+    /// The findings that a reader must not miss: those of the report, the longest outage, and odd commands.
     pub fn warnings(&self) -> Vec<String> {
-        self.report.warnings().into_iter().chain(self.outage()).collect()
+        self.report.warnings().into_iter().chain(self.outage()).chain(self.literal_words()).collect()
+    }
+
+    /// The warning about words of the commands that look like placeholders and are none.
+    pub(crate) fn literal_words(&self) -> Option<String> {
+        let names = self.operations.iter().map(|operation| operation.name.as_str());
+        let words = Vec::from_iter(names.flat_map(pattern::unknown)).join(", ");
+        (!words.is_empty()).then(|| format!("NO PLACEHOLDER: every request had the same text for {words}"))
+    }
+
+    /// The sentence about writes that found nothing to do, if there were any.
+    pub(crate) fn empty_writes_text(&self) -> Option<String> {
+        let [empty, all] = [self.empty_writes, self.report.writes.requests].map(grouped);
+        (self.empty_writes > 0)
+            .then(|| format!("{empty} of {all} writes were answered with nil or an empty list"))
     }
 
     /// The warning about the longest time without a success, if that is a second or more. A server that refuses every request has none.
@@ -110,10 +130,11 @@ impl Findings {
     pub fn sentences(&self) -> Vec<String> {
         let mut lines = self.report.sentences();
         let preload = self.preload_per_second.map(|rate| format!("preload: {} keys per second", whole(rate)));
-        lines.splice(
-            1..1,
-            preload.into_iter().chain(self.first_error.iter().map(|text| format!("first error: {text}"))),
-        );
+        let warmup = (self.warmup_requests > 0).then(|| {
+            format!("warm-up: {} more requests before the measured ones", grouped(self.warmup_requests))
+        });
+        let error = self.first_error.as_ref().map(|text| format!("first error: {text}"));
+        lines.splice(1..1, [self.empty_writes_text(), preload, warmup, error].into_iter().flatten());
         lines.extend(self.advice().map(str::to_owned));
         if let Some((open, latency)) = self.report.open_loop.zip(self.latency) {
             let [p50, p99, p999] = [latency.p50_us, latency.p99_us, latency.p999_us].map(micros);

@@ -21,6 +21,8 @@ pub struct Recording {
     pub(crate) verdict: Option<Verdict>,
     pub(crate) end: End,
     pub(crate) preload_per_second: Option<f64>,
+    #[serde(default)]
+    pub(crate) warmup_requests: u64,
 }
 
 impl Recording {
@@ -33,6 +35,8 @@ impl Recording {
             operations: OperationReport::all(&self.kinds, measured),
             timeline: measured.timeline.iter().map(Slice::interval).collect(),
             preload_per_second: self.preload_per_second,
+            warmup_requests: self.warmup_requests,
+            empty_writes: measured.stats.empty_writes,
             first_error: measured.first_error.clone(),
         }
     }
@@ -45,7 +49,13 @@ impl Recording {
     pub fn is_plausible(&self) -> bool {
         let Measured { elapsed, stats, timeline, .. } = &self.measured;
         let mut numbers = vec![self.started_us >> 8, whole_us(*elapsed), stats.hits, stats.misses];
-        numbers.extend([stats.redirects, stats.breaks, stats.unsent]);
+        numbers.extend([
+            stats.redirects,
+            stats.breaks,
+            stats.unsent,
+            stats.empty_writes,
+            self.warmup_requests,
+        ]);
         numbers.extend(stats.errors.iter().chain(stats.unknown.iter()).map(|(_, count)| count));
         numbers.extend(timeline.iter().flat_map(Slice::numbers));
         if let Some(Verdict { keys, acknowledged, in_doubt, reads, read_back }) = &self.verdict {
@@ -101,6 +111,7 @@ impl Recording {
 
     fn add_counts(&mut self, other: &Recording) {
         self.measured.stats.merge(&other.measured.stats);
+        self.warmup_requests += other.warmup_requests;
         self.measured.kinds.iter_mut().zip(&other.measured.kinds).for_each(|(own, other)| own.merge(other));
         if let Some((own, other)) = self.verdict.as_mut().zip(other.verdict.as_ref()) {
             own.merge(other);
@@ -133,6 +144,7 @@ mod tests {
             verdict: None,
             end: End::default(),
             preload_per_second: None,
+            warmup_requests: 0,
         }
     }
 

@@ -175,6 +175,9 @@ pub struct Stats {
     pub hits: u64,
     /// Reads that found none.
     pub misses: u64,
+    /// Writes that were answered with nil or an empty list, such as pops that found nothing.
+    #[serde(default)]
+    pub empty_writes: u64,
     /// Requests that certainly had no effect, by the first word of the server's error or by what happened.
     pub errors: Kinds,
     /// Writes whose outcome is unknown, by what happened.
@@ -198,6 +201,7 @@ impl Default for Stats {
             writes: Class::new(),
             hits: 0,
             misses: 0,
+            empty_writes: 0,
             errors: Kinds::default(),
             unknown: Kinds::default(),
             redirects: 0,
@@ -216,6 +220,7 @@ impl Stats {
         self.writes.merge(&other.writes);
         self.hits += other.hits;
         self.misses += other.misses;
+        self.empty_writes += other.empty_writes;
         self.errors.merge(&other.errors);
         self.unknown.merge(&other.unknown);
         self.redirects += other.redirects;
