@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use ringraft_tests::released::SECOND;
 use ringraft_tests::steps::{
-    PATIENCE, call, connect, lines, one_node, refused, repeated, shell, succeeded, unpacked,
+    PATIENCE, call, connect, lines, one_node, refused, repeated, shell, start, succeeded, unpacked,
 };
 use testkit::client::Value;
 use testkit::poll;
-use testkit::process::{Cluster, Process, REDIS_8, Redis, VALKEY_9, data_dir};
+use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, VALKEY_9, data_dir};
 
 use super::import::{
     NOT_REPLICATED, assert_exits, assert_same, await_following, await_words, contents, fill_field_deadlines,
@@ -203,6 +203,55 @@ fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
 
     lines(source, &format!("REPLICAOF 127.0.0.1 {}", testkit::process::free_ports(1)));
     refused(&scan(&redis), 1, &["without a link to its primary"]);
+}
+
+#[test]
+fn a_scan_fails_unless_the_source_shows_that_nobody_has_written() {
+    let Some(redis) = Redis::start() else { return };
+    let (cluster, nodes, dir) = (one_node(1), start(Options::default()), data_dir().expect("a directory"));
+    let scan = |from: &str| {
+        lines(&mut connect(cluster.address(1)), "FLUSHALL");
+        Process::start(tool(&cluster, &["import", "--scan", "--from", from], dir.path())).expect("it starts")
+    };
+    // The writer of the cluster uses another node than the import.
+    for (read, written) in [(redis.address(), redis.address()), (nodes.address(1), nodes.address(3))] {
+        let writer = &mut connect(written);
+        lines(writer, "SELECT 4; SET a 1");
+        assert_exits(&mut scan(&read.to_string()), 0);
+        assert_eq!(lines(&mut connect(cluster.address(1)), "SELECT 4; EXISTS a"), Value::Integer(1));
+        let mut import = scan(&read.to_string());
+        poll::until(Instant::now() + PATIENCE, || {
+            lines(writer, "RENAME a b; RENAME b a");
+            import.exited().is_some()
+        });
+        assert_exits(&mut import, 1);
+        assert!(import.explain("").contains(&format!("{read} is still written to")));
+    }
+
+    let source = &mut connect(redis.address());
+    call(source, &[b"FUNCTION", b"LOAD", b"#!lua name=l\nredis.register_function('f', function() end)"]);
+    lines(source, "ACL SETUSER default -function|dump");
+    let mut import = scan(&redis.address().to_string());
+    assert_exits(&mut import, 1);
+    assert!(import.explain("").contains("all libraries: NOPERM"));
+}
+
+#[test]
+fn the_deadlines_are_released_before_clients_are_told_to_switch() {
+    let Some(redis) = Redis::start() else { return };
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let sets = repeated(20_000, |key| format!("SET k{key} 1 PXAT 4000000000000;"));
+    lines(&mut connect(redis.address()), &format!("CONFIG SET repl-diskless-sync no; {sets}"));
+    let mut import = follow(&cluster, &redis.address().to_string(), dir.path());
+    import.terminate();
+    await_words(&dir.path().join("import.log"), "clients can switch");
+    import.kill();
+    let count = b"local count = 0
+        for _, key in ipairs(redis.call('keys', '*')) do
+            if redis.call('pexpiretime', key) == 4e12 then count = count + 1 end
+        end
+        return count";
+    assert_eq!(call(&mut connect(cluster.address(1)), &[b"EVAL_RO", count, b"0"]), Value::Integer(20_000));
 }
 
 #[test]

@@ -31,6 +31,7 @@ mod guide;
 mod half_broken;
 mod harness;
 mod import;
+mod import_files;
 mod import_sources;
 mod kill;
 mod large;

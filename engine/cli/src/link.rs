@@ -76,6 +76,17 @@ impl Server {
         Ok(Server { url, tls })
     }
 
+    /// Another server of the same cluster, at `HOST:PORT`, with the same login and TLS settings.
+    pub(crate) fn neighbour(&self, address: &str) -> io::Result<Server> {
+        let Url { host, port, .. } = Url::parse(&format!("redis://{address}")).map_err(io::Error::other)?;
+        let mut tls = self.tls.clone();
+        // A name that was given for the certificates holds for all servers.
+        if let Some((_, name)) = tls.as_mut().filter(|(_, name)| name.to_str() == self.url.host) {
+            *name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
+        }
+        Ok(Server { url: Url { host, port, ..self.url.clone() }, tls })
+    }
+
     /// Connects and logs in.
     pub(crate) fn connect(&self) -> io::Result<Link> {
         let Url { host, port, user, password, .. } = &self.url;

@@ -99,6 +99,7 @@ pub mod channels {
 /// Redis's RDB format: files, and the payloads of DUMP and FUNCTION DUMP.
 pub mod rdb {
     pub use crate::data::rdb::*;
+    pub use crate::exec::scripts::TrialLibraries;
     pub use crate::exec::scripts::libraries::{library_codes, library_counts};
 
     /// MIGRATE, without I/O.

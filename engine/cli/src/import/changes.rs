@@ -1,7 +1,8 @@
 //! Passes the commands of a replication stream or an append-only file to the groups that they concern.
 
 use redis::Dialect;
-use redis::rdb::Payload;
+use redis::rdb::{Encoder, Payload, RdbError};
+use redis::table::Row;
 
 use super::deadlines;
 use super::load::number;
@@ -17,6 +18,10 @@ type Words = Vec<Vec<u8>>;
 
 /// A command with more words is split. A cluster takes somewhat more, which leaves room for the words of its batch.
 const WORDS_MAX: usize = 1_000_000;
+
+/// Commands that a cluster lacks, and whose first argument is not all that they change.
+const BEYOND_ONE_KEY: [&[u8]; 6] =
+    [b"bitroarop", b"lmovem", b"rreplay", b"trimslots", b"zmove", b"zmovemember"];
 
 /// The limits on a source's commands.
 pub(super) fn parser_limits() -> net::resp::Limits {
@@ -74,6 +79,8 @@ impl Changes {
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"script", _) => {}
             // The ids by which Redis detects a repeated XADD are left out, and so are the indexes of its search.
             (b"xcfgset" | b"xidmprecord" | [b'f', b't', b'.', ..], _) => {}
+            // So are the flags against eviction, and the change of a string to a compressed bitmap.
+            (b"bless" | b"bitconvert", _) => {}
             (b"multi", None) => self.transaction = Some(Default::default()),
             (b"exec", queued) => {
                 return queued
@@ -96,6 +103,13 @@ impl Changes {
     }
 
     fn pass(&mut self, mut command: Words, target: &mut Sink<'_, '_>) -> Result<(), Failure> {
+        if let [name, key, _, payload, ..] = &mut command[..]
+            && name.starts_with(b"restore")
+            && let Err(error) = make_restorable(payload)
+        {
+            self.count += 1;
+            return target.leave_out(self.db, key, &error.to_string());
+        }
         target.has_field_deadlines |= deadlines::hold(&mut command);
         let dialect = Dialect::at(target.level);
         let words = adapted(command.iter().map(Vec::as_slice).collect(), dialect);
@@ -104,19 +118,20 @@ impl Changes {
             return Ok(());
         }
         self.count += 1;
-        let (db, map) = (self.db, target.map.clone());
-        let said =
-            |why: &str| format!("the source has {}, {why}", words[0].to_ascii_uppercase().escape_ascii());
-        let refused = |why: &str| Failure::failed(said(why));
+        let db = self.db;
+        let refused = |why: &str| Failure::failed(said(words[0], why));
         let Some(row) = redis::table::find(words[0]).filter(|row| row.takes(words.len())) else {
-            let why = said("which is not supported");
-            return match words.get(1).filter(|_| !words[0].ends_with(b"flush") && words[0] != b"trimslots") {
+            let why = said(words[0], "which is not supported");
+            return match words
+                .get(1)
+                .filter(|_| !words[0].ends_with(b"flush") && !BEYOND_ONE_KEY.contains(&words[0]))
+            {
                 Some(key) => target.leave_out(db, key, &why),
                 None => Err(Failure::failed(why)),
             };
         };
         if let Some(why) = unsupported(&words, dialect) {
-            return target.leave_out(db, words[1], &said(&why));
+            return target.leave_out(db, words[1], &said(words[0], &why));
         }
         let mut keys = row.called(&words).keys.of(&words);
         match row.name {
@@ -130,35 +145,74 @@ impl Changes {
                 Err(refused("which may move keys that are left out"))
             }
             "flushdb" => database(db).map_or(Ok(()), |db| target.add_to_all(db, &words)),
-            "flushall" | "swapdb" | "function" => target.add_to_all(0, &words),
+            "flushall" | "swapdb" => target.add_to_all(0, &words),
+            "function" => target.change_libraries(&words[1..]),
             "eval" | "evalsha" => {
                 Err(refused("and must give the effects of scripts instead, as Redis 5 and later do"))
             }
-            name => {
+            _ => {
                 row.allowed_at(target.level).map_err(|why| refused(&format!("which is refused: {why}")))?;
-                let keys: Vec<&[u8]> = keys.collect();
-                let first = *keys.first().ok_or_else(|| refused("which names no key"))?;
-                let spans = keys.iter().any(|key| map.group(key_slot(key)) != map.group(key_slot(first)));
-                if spans && !target.spans_groups {
-                    return Err(refused(
-                        "whose keys are in several groups: that needs feature level 3, and no --redirect moved",
-                    ));
-                }
-                match keys.iter().find(|key| target.summary.unsupported.has(db, key)) {
-                    Some(key) if keys.len() > 1 || name == "move" => {
-                        Err(refused(&format!("which needs the {} that is left out", named(key))))
-                    }
-                    _ if words.len() > WORDS_MAX => pass_split(db, first, &words, target),
-                    // A batch of its own stands behind the earlier commands of all groups, and before the later ones.
-                    _ if spans || name == "sort" => target
-                        .flush()
-                        .and_then(|()| target.add(db, first, &words))
-                        .and_then(|()| target.flush()),
-                    _ => target.add(db, first, &words),
-                }
+                pass_on_keys(db, row, &words, &keys.collect::<Vec<_>>(), target)
             }
         }
     }
+}
+
+/// The sentence that names a command of the source, and what is wrong with it.
+fn said(name: &[u8], why: &str) -> String {
+    format!("the source has {}, {why}", name.to_ascii_uppercase().escape_ascii())
+}
+
+/// Passes on a command as it is, to the group of its first key.
+fn pass_on_keys(
+    db: u64,
+    row: &Row,
+    words: &[&[u8]],
+    keys: &[&[u8]],
+    target: &mut Sink<'_, '_>,
+) -> Result<(), Failure> {
+    let refused = |why: &str| Failure::failed(said(words[0], why));
+    let first = *keys.first().ok_or_else(|| refused("which names no key"))?;
+    let spans = keys.iter().any(|key| target.map.group(key_slot(key)) != target.map.group(key_slot(first)));
+    if spans && !target.spans_groups {
+        return Err(refused(
+            "whose keys are in several groups: that needs feature level 3, and no --redirect moved",
+        ));
+    }
+    if let Some(key) = keys.iter().find(|key| target.summary.unsupported.has(db, key))
+        && (keys.len() > 1 || row.name == "move")
+    {
+        return Err(refused(&format!("which needs the {} that is left out", named(key))));
+    }
+    if words.len() > WORDS_MAX {
+        return pass_split(db, first, words, target);
+    }
+    if let Err(why) = row.check_arguments(target.level, words) {
+        let why = said(words[0], &format!("which is refused: {why}"));
+        return if keys.len() > 1 { Err(Failure::failed(why)) } else { target.leave_out(db, first, &why) };
+    }
+    if !spans && row.name != "sort" {
+        return target.add(db, first, words);
+    }
+    // A batch of its own stands behind the earlier commands of all groups, and before the later ones.
+    target.flush()?;
+    target.add(db, first, words)?;
+    target.flush()
+}
+
+/// Rewrites a payload of a type that RESTORE does not take. The error says why its value cannot be stored.
+fn make_restorable(bytes: &mut Vec<u8>) -> Result<(), RdbError> {
+    let payload = Payload::open(bytes).map_err(|_| RdbError::Damaged("a payload has a wrong checksum"))?;
+    if payload.is_restorable() {
+        return Ok(());
+    }
+    let mut encoder = Encoder::default();
+    let refusal = payload.any_value::<RdbError>(&mut |element| {
+        encoder.add(element);
+        Ok(())
+    })?;
+    *bytes = encoder.payload();
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Sets each key by a command of its own. The source has judged the conditions.
@@ -189,10 +243,6 @@ fn adapted(mut words: Vec<&[u8]>, dialect: Dialect) -> Vec<&[u8]> {
         // Redis 8 and Valkey 9 replicate HINCRBYFLOAT in this form.
         [b"hsetex", key, b"KEEPTTL", b"FIELDS", b"1", field, value] if dialect == Dialect::Redis7 => {
             vec![b"hset", key, field, value]
-        }
-        // As with RDB data, an imported library takes the place of the cluster's.
-        [b"function", load, code] if load.eq_ignore_ascii_case(b"load") => {
-            vec![b"function", load, b"REPLACE", code]
         }
         [b"xadd" | b"xtrim", ..] => {
             let mut at = 2;

@@ -1,15 +1,11 @@
 //! The checks at the end of an import that the cluster has all of the source's data.
 
-use std::cmp::Ordering;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use crate::cluster::member::ask_any;
 use crate::link::{Server, bulk, info_field};
 use tool::terminal::exit::{Exit, Failure};
 
-/// How long a followed server is watched for writers after its last change was applied.
-const WATCHED_FOR: Duration = Duration::from_secs(1);
 /// What an import says when it has lost keys to eviction.
 const EVICTED: &str = "the cluster has evicted keys during the import, so it has only a part of the data: raise its maxmemory, and import again";
 
@@ -46,25 +42,22 @@ impl Evictions {
         Failure::failed(format!("{:#}; {EVICTED}", failure.error))
     }
 
-    /// Fails if a node has evicted keys since. It only warns if they may have been the cluster's own.
-    pub(super) fn check(&self) -> Result<Share, Failure> {
+    /// Fails if a node has evicted keys since, or if none says so.
+    pub(super) fn check(&self) -> Result<(), Failure> {
         let counts = self.counts();
         if counts.is_empty() {
-            eprintln!(
-                "ringraft: warning: no node says whether the cluster has evicted keys during the import"
-            );
-            return Ok(Share::Unsure);
+            return Err(Failure::failed(
+                "the keys are copied, but no node says whether the cluster has evicted some: its user needs +info",
+            ));
         }
-        let has_evicted = counts.iter().any(|count| *count > 0);
-        if has_evicted && self.own_keys > 0 {
-            eprintln!(
-                "ringraft: warning: the cluster has evicted keys during the import, and imported ones may be among them"
-            );
-            return Ok(Share::Unsure);
-        } else if has_evicted {
-            return Err(Failure::failed(EVICTED));
+        match (counts.iter().any(|count| *count > 0), self.own_keys) {
+            (false, _) => Ok(()),
+            (true, 0) => Err(Failure::failed(EVICTED)),
+            (true, _) => Err(Failure::failed(
+                "the cluster has evicted keys during the import, and imported ones may be among them: raise its \
+                 maxmemory, and import again",
+            )),
         }
-        Ok(Share::All)
     }
 }
 
@@ -78,17 +71,13 @@ pub(super) enum Share {
     Unsure,
 }
 
-/// The source's INFO. `None`: it has gone, which is printed.
-fn last_info(server: &Server) -> Option<String> {
-    let warn = |error: &_| {
-        eprintln!("ringraft: warning: {server} cannot be asked whether the import is complete: {error}")
-    };
-    server.connect().and_then(|mut link| link.info("default")).inspect_err(warn).ok()
-}
-
 /// Fails for a replica that is cut off from its primary. It names the slots of a node of a Redis Cluster.
 pub(super) fn check_source(server: &Server) -> Result<Share, Failure> {
-    let Some(info) = last_info(server) else { return Ok(Share::Unsure) };
+    let info = server.connect().and_then(|mut link| link.info("default")).map_err(|error| {
+        Failure::failed(format!(
+            "the keys are copied, but {server} cannot be asked whether that is all: {error}"
+        ))
+    })?;
     if info_field(&info, "master_link_status").is_some_and(|status| status != "up") {
         return Err(Failure::failed(format!(
             "{server} is a replica without a link to its primary: the cluster has its data, and lacks the primary's later writes"
@@ -116,33 +105,6 @@ fn own_slots(nodes: &str) -> Option<String> {
     let own = rows().find(|row| row[2].contains("myself"))?;
     let primary = rows().find(|row| row[0] == own[3]).unwrap_or(own);
     Some(primary[8..].join(", ")).filter(|slots| !slots.is_empty())
-}
-
-/// Fails if clients have written to a primary since its INFO `before`, or do so in the next moment.
-/// A replica only gets a warning, since it also counts the keys that expire at its primary.
-pub(super) fn check_writers(server: &Server, before: &str) -> Result<Share, Failure> {
-    std::thread::sleep(WATCHED_FOR);
-    let Some(now) = last_info(server) else { return Ok(Share::Unsure) };
-    let count =
-        |info| info_field(info, "rdb_changes_since_last_save").and_then(|count| count.parse::<u64>().ok());
-    match count(&now).cmp(&count(before)) {
-        Ordering::Equal => Ok(Share::All),
-        Ordering::Less => {
-            eprintln!(
-                "ringraft: warning: {server} has just saved, which hides whether it is still written to"
-            );
-            Ok(Share::Unsure)
-        }
-        Ordering::Greater if info_field(before, "role") != Some("master") => {
-            eprintln!(
-                "ringraft: warning: {server} still changes: keys expire, or its primary is still written to"
-            );
-            Ok(Share::Unsure)
-        }
-        Ordering::Greater => Err(Failure::failed(format!(
-            "{server} is still written to, and the cluster lacks those writes: stop all writers, empty the cluster and import again"
-        ))),
-    }
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use net::resp::{Parse, Parser};
 
 use super::changes::{Changes, refusal};
-use super::completeness::{Evictions, Share, check_source, check_writers};
-use super::load::load;
+use super::completeness::{Evictions, Share, check_source};
+use super::load::load_snapshot;
 use super::sink::Sink;
+use super::writers::Writers;
 use crate::link::{Link, Server};
 use crate::process::progress::Amount;
 use crate::process::signals;
@@ -35,32 +36,32 @@ pub(super) fn run(
     target.holds_deadlines = true;
     let outcome = follower.copy(target).and_then(|()| follower.follow(target, &is_ending));
     target.summary.changes = follower.changes.count;
-    let info = std::mem::take(&mut follower.info_at_end);
+    let writers = follower.writers.take();
     drop(follower);
-    let outcome = target
-        .finish(outcome)
-        .map_err(|failure| evictions.explain(failure))
-        .and_then(|()| Ok(check_writers(server, &info)?.max(evictions.check()?).max(check_source(server)?)));
-    match &outcome {
-        Ok(Share::SomeSlots) => {
-            eprintln!("ringraft: the cluster has all changes of those slots; releasing deadlines")
-        }
-        Ok(Share::Unsure) => {
-            eprintln!("ringraft: all changes up to the signal are applied; releasing deadlines")
-        }
-        Ok(Share::All) => eprintln!(
-            "ringraft: the cluster has all changes, and clients can switch to it; releasing deadlines"
-        ),
-        // Other imports into the cluster may still need their deadlines held.
-        Err(failure) if failure.exit == Exit::Timeout || into_existing => {
-            eprintln!(
-                "ringraft: deadlines are still held: run `ringraft import --release-deadlines` once no import runs"
-            );
-            return outcome.map(drop);
-        }
-        Err(_) => {}
+    let outcome = target.finish(outcome).map_err(|failure| evictions.explain(failure)).and_then(|()| {
+        let writers = writers.expect("following ends well only after the signal");
+        evictions.check()?;
+        Ok(check_source(server)?.max(writers.check(server)?))
+    });
+    // Other imports into the cluster may still need their deadlines held.
+    if outcome.as_ref().is_err_and(|failure| failure.exit == Exit::Timeout || into_existing) {
+        eprintln!(
+            "ringraft: deadlines are still held: run `ringraft import --release-deadlines` once no import runs"
+        );
+        return outcome.map(drop);
     }
-    outcome.and(target.release_deadlines())
+    // The verdict comes last, so an import that is killed after it leaves no held deadlines.
+    eprintln!("ringraft: releasing deadlines");
+    let released = target.release_deadlines();
+    eprintln!(
+        "ringraft: {}",
+        match outcome.and_then(|share| released.map(|()| share))? {
+            Share::All => "the cluster has all changes, and clients can switch to it",
+            Share::SomeSlots => "the cluster has all changes of those slots",
+            Share::Unsure => "all changes up to the signal are applied",
+        }
+    );
+    Ok(())
 }
 
 /// Connects as a replica and asks for the stream `id` from byte `from` on. Also returns the server's reply.
@@ -90,8 +91,8 @@ struct Follower<'s> {
     parser: Parser,
     changes: Changes,
     heard_at: Instant,
-    /// The server's INFO when the signal came.
-    info_at_end: String,
+    /// The server's counters when the signal came.
+    writers: Option<Writers>,
 }
 
 impl<'s> Follower<'s> {
@@ -118,7 +119,7 @@ impl<'s> Follower<'s> {
             parser: Parser::new(),
             changes: Changes::default(),
             heard_at: Instant::now(),
-            info_at_end: String::new(),
+            writers: None,
         })
     }
 
@@ -128,8 +129,11 @@ impl<'s> Follower<'s> {
         let header = self.link.line().map_err(|error| server.failure(&error))?;
         let amount = Amount::new("imported");
         amount.more(header.trim_start_matches('$').parse().unwrap_or(0));
-        let loaded =
-            load(&format!("the snapshot of {server}"), amount.counting(&mut self.link.input), target);
+        let loaded = load_snapshot(
+            &format!("the snapshot of {server}"),
+            amount.counting(&mut self.link.input),
+            target,
+        );
         amount.clear();
         self.changes.db = loaded?;
         let mark = header.strip_prefix("$EOF:").unwrap_or_default().as_bytes();
@@ -156,8 +160,7 @@ impl<'s> Follower<'s> {
             }
             self.apply(target)?;
             if end.is_none() && is_ending.load(Ordering::Relaxed) {
-                let info = self.server.connect().and_then(|mut link| link.info("default"));
-                self.info_at_end = info.map_err(|error| self.lost(&error))?;
+                self.writers = Some(Writers::watch(self.server));
                 end = Some(self.server.offset(Some(&self.id)).map_err(|error| self.lost(&error))?);
             }
             if Instant::now() >= report_at {

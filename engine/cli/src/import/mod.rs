@@ -5,13 +5,16 @@ mod completeness;
 mod deadlines;
 mod files;
 mod follow;
+mod libraries;
 mod load;
 mod repeated;
 mod scan;
 mod sink;
 mod source;
+mod tail;
 pub(crate) mod unsupported;
 mod users;
+mod writers;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -36,6 +39,7 @@ use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::output;
 use tool::terminal::quantity::grouped;
 use unsupported::{Handling, Unsupported};
+use writers::Writers;
 
 /// Flags of `ringraft import`.
 #[derive(Debug, Clone, Args)]
@@ -66,7 +70,7 @@ pub struct ImportArgs {
     /// Copy that server by SCAN and DUMP and do not follow it: for servers without PSYNC. Stop its writers first
     #[arg(long, conflicts_with_all = ["file", "release_deadlines"])]
     pub scan: bool,
-    /// Leave out the keys that the cluster cannot take, and name each, instead of failing
+    /// Leave out the keys and libraries that the cluster cannot take, and name each, instead of failing
     #[arg(long, conflicts_with = "release_deadlines")]
     pub skip_unsupported: bool,
     /// Only give keys their deadlines back, after an import from a server was killed
@@ -243,6 +247,7 @@ impl Job<'_> {
             return follow::run(server, args.into_existing, &evictions, &mut sink).map(|()| sink.summary);
         }
         (sink.holds_deadlines, sink.has_field_deadlines) = (args.release_deadlines, args.release_deadlines);
+        let scanned = self.server.as_ref().map(|server| (server, Writers::watch(server)));
         match self.read(&mut sink, keys > 0).map_err(|failure| evictions.explain(failure)) {
             outcome if !sink.holds_deadlines => outcome?,
             Err(failure) if failure.exit == Exit::Timeout => {
@@ -251,7 +256,10 @@ impl Job<'_> {
             }
             outcome => outcome.and(sink.release_deadlines())?,
         }
-        self.server.as_ref().map(completeness::check_source).transpose()?;
+        if let Some((server, writers)) = scanned {
+            completeness::check_source(server)?;
+            writers.check(server)?;
+        }
         if !args.release_deadlines {
             evictions.check()?;
         }
@@ -280,7 +288,10 @@ impl Job<'_> {
     fn read(&self, sink: &mut Sink<'_, '_>, refuses_commands: bool) -> Result<(), Failure> {
         let outcome = match (&self.server, &self.source) {
             (Some(server), _) => scan::run(server, sink),
-            (None, Some(source)) => Pass { sink, refuses_commands }.read(source),
+            (None, Some(source)) => {
+                let is_last_pass = self.args.check || sink.target.is_some();
+                Pass { sink, refuses_commands, is_last_pass }.read(source)
+            }
             (None, None) => Ok(()),
         };
         sink.finish(outcome)

@@ -1,4 +1,4 @@
-//! Copies a server that takes no replica, by SCAN and DUMP. Writes during the copy may be missed.
+//! Copies a server that takes no replica, by SCAN and DUMP. It may miss [writes](super::writers) meanwhile.
 
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
@@ -23,24 +23,21 @@ const DAMAGED: RdbError = RdbError::Damaged("a payload has a wrong checksum");
 pub(super) fn run(server: &Server, sink: &mut Sink<'_, '_>) -> Result<(), Failure> {
     let lost = |error| server.failure(&error);
     let mut scan = Scan::start(server).map_err(lost)?;
-    let before = scan.link.info("default").map_err(lost)?;
-    if !before.contains("# Keyspace") {
+    let info = scan.link.info("default").map_err(lost)?;
+    if !info.contains("# Keyspace") {
         return Err(Failure::failed(format!("the INFO of {server} does not list its databases")));
     }
-    scan.copy_libraries(sink)?;
+    scan.copy_libraries(&info, sink)?;
     let amount = Amount::of_keys(sink.doing());
-    databases(&before).for_each(|(_, keys)| amount.more(keys));
-    let outcome = databases(&before).try_for_each(|(db, _)| scan.copy_database(db, sink, &amount));
+    databases(&info).for_each(|(_, keys)| amount.more(keys));
+    // A ringraft node lists only the databases of the keys that it knows of.
+    let numbers: Vec<u64> = match ["ringraft_nodes", "cluster_enabled"].map(|name| info_field(&info, name)) {
+        [Some(_), Some("0")] => (0..redis::DATABASES.into()).collect(),
+        _ => databases(&info).map(|(db, _)| db).collect(),
+    };
+    let outcome = numbers.into_iter().try_for_each(|db| scan.copy_database(db, sink, &amount));
     amount.clear();
-    outcome?;
-    let after = scan.link.info("default").map_err(lost)?;
-    let [before, after] = [&before, &after].map(|info| info_field(info, "rdb_changes_since_last_save"));
-    if before != after && sink.target.is_some() {
-        eprintln!(
-            "ringraft: warning: {server} was written to or saved during the copy, and such writes may be missing"
-        );
-    }
-    Ok(())
+    outcome
 }
 
 struct Scan<'s> {
@@ -60,11 +57,14 @@ impl<'s> Scan<'s> {
         Ok(Scan { server, link, tells_deadlines, db: 0 })
     }
 
-    fn copy_libraries(&mut self, sink: &mut Sink<'_, '_>) -> Result<(), Failure> {
+    fn copy_libraries(&mut self, info: &str, sink: &mut Sink<'_, '_>) -> Result<(), Failure> {
         let payload = match self.link.call(&[b"FUNCTION", b"DUMP"], bulk) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                eprintln!("ringraft: no function libraries are copied: {error}");
-                return Ok(());
+                // A server without that field has no functions.
+                return match info_field(info, "number_of_libraries") {
+                    None | Some("0") => Ok(()),
+                    Some(_) => sink.summary.unsupported.add_library(&format!("all libraries: {error}")),
+                };
             }
             payload => payload.map_err(|error| self.server.failure(&error))?,
         };
@@ -86,14 +86,7 @@ impl<'s> Scan<'s> {
                 let Some((payload, time)) = self.next_value().map_err(lost)? else { continue };
                 let expires_ms = time.map(|time| start_ms.saturating_add(time));
                 let added = sink.add_value((db, key), expires_ms, |take| {
-                    match Payload::open(&payload).map_err(|_| DAMAGED)?.value(take) {
-                        Err(Failure { error, .. })
-                            if matches!(error.downcast_ref(), Some(RdbError::Unsupported(_))) =>
-                        {
-                            Ok(error.downcast().ok())
-                        }
-                        read => read.map(|()| None),
-                    }
+                    Payload::open(&payload).map_err(|_| DAMAGED)?.any_value(take)
                 });
                 added.map_err(|failure| at_key(key, failure))?;
             }

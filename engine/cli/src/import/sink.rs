@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use net::level::Level;
-use redis::rdb::{self, Element, RdbError, Rebuild};
+use redis::rdb::{self, Element, RdbError, Rebuild, TrialLibraries};
 use redis::{DATABASES, KEY_BYTES_MAX};
 
 use super::{Summary, deadlines};
@@ -23,6 +23,8 @@ pub(super) struct Sink<'s, 't> {
     pub(super) holds_deadlines: bool,
     /// Some field of a hash may have a deadline.
     pub(super) has_field_deadlines: bool,
+    /// The source's libraries so far.
+    pub(super) libraries: TrialLibraries,
 }
 
 /// The database of a number, or why the cluster lacks it.
@@ -45,7 +47,16 @@ impl<'s, 't> Sink<'s, 't> {
         target: Option<&'s mut Replayer<'t>>,
         summary: Summary,
     ) -> Self {
-        Sink { map, level, spans_groups, target, summary, holds_deadlines: false, has_field_deadlines: false }
+        Sink {
+            map,
+            level,
+            spans_groups,
+            target,
+            summary,
+            holds_deadlines: false,
+            has_field_deadlines: false,
+            libraries: TrialLibraries::default(),
+        }
     }
 
     /// The label of a progress bar.
@@ -53,7 +64,10 @@ impl<'s, 't> Sink<'s, 't> {
         if self.target.is_some() { "imported" } else { "checked" }
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut Replayer<'t>) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn write(
+        &mut self,
+        write: impl FnOnce(&mut Replayer<'t>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         self.target.as_deref_mut().map_or(Ok(()), write)
     }
 
@@ -68,11 +82,6 @@ impl<'s, 't> Sink<'s, 't> {
 
     pub(super) fn add_to_all(&mut self, db: u8, command: &[&[u8]]) -> Result<(), Failure> {
         self.write(|target| target.add_to_all(db, command).and_then(|()| target.flush()))
-    }
-
-    pub(super) fn add_library(&mut self, code: &[u8]) -> Result<(), Failure> {
-        self.summary.libraries += 1;
-        self.write(|target| target.add_library(code))
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
@@ -125,6 +134,29 @@ impl<'s, 't> Sink<'s, 't> {
         }
         self.summary.keys += 1;
         rebuild.map_or(Ok(()), |rebuild| rebuild.finish(expires_ms))
+    }
+
+    /// Gives a deadline to a field of a hash that was just added.
+    pub(super) fn expire_field(
+        &mut self,
+        db: u64,
+        key: &[u8],
+        field: &[u8],
+        at_ms: u64,
+    ) -> Result<(), Failure> {
+        if let Err(too_low) = FIELD_DEADLINES.allowed_at(self.level) {
+            return self.take_back(db, key, &too_low.to_string());
+        }
+        self.has_field_deadlines = true;
+        let at_ms = if self.holds_deadlines { deadlines::held_field(at_ms, 1) } else { at_ms };
+        let at_ms = at_ms.min(redis::FIELD_DEADLINE_MS_MAX).to_string();
+        self.add(db, key, &[b"HPEXPIREAT", key, at_ms.as_bytes(), b"FIELDS", b"1", field])
+    }
+
+    /// Leaves out a key that was just added.
+    pub(super) fn take_back(&mut self, db: u64, key: &[u8], why: &str) -> Result<(), Failure> {
+        self.summary.keys -= u64::from(!self.summary.unsupported.has(db, key));
+        self.leave_out(db, key, why)
     }
 
     /// Ends the writes: see [`Replayer::finish`].

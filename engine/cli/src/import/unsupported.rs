@@ -1,4 +1,4 @@
-//! The keys of a source that the cluster cannot take.
+//! The keys and libraries of a source that the cluster cannot take.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use tool::terminal::exit::Failure;
 use tool::terminal::quantity::grouped;
 
-const ADVICE: &str = "--skip-unsupported leaves such keys out";
+const ADVICE: &str = "--skip-unsupported leaves out what is not supported";
 
 /// What happens to such a key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -27,17 +27,28 @@ pub(super) struct Unsupported {
     handling: Handling,
     /// The keys by database. Later commands on them are left out too.
     keys: BTreeMap<u64, HashSet<Vec<u8>>>,
+    has_libraries: bool,
 }
 
 impl Unsupported {
     pub(super) fn new(handling: Handling) -> Unsupported {
-        Unsupported { handling, keys: BTreeMap::new() }
+        Unsupported { handling, ..Unsupported::default() }
     }
 
     /// Records a key with the reason, or fails.
     pub(super) fn add(&mut self, db: u64, key: &[u8], why: &str) -> Result<(), Failure> {
         let what = format!("{} of database {db}: {why}", named(key));
         let is_new = self.keys.entry(db).or_default().insert(key.to_vec());
+        self.handle(&what, is_new)
+    }
+
+    /// Records function libraries, which `what` names with the reason, or fails.
+    pub(super) fn add_library(&mut self, what: &str) -> Result<(), Failure> {
+        self.has_libraries = true;
+        self.handle(what, true)
+    }
+
+    fn handle(&self, what: &str, is_new: bool) -> Result<(), Failure> {
         match self.handling {
             Handling::Refuse => return Err(Failure::failed(format!("{what}; {ADVICE}"))),
             Handling::List if is_new => eprintln!("ringraft: {what}"),
@@ -55,11 +66,14 @@ impl Unsupported {
         self.keys.values().map(|keys| keys.len() as u64).sum()
     }
 
-    /// Fails if keys were listed.
+    /// Fails if keys or libraries were listed.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         match (self.handling, self.count()) {
             (Handling::List, count @ 1..) => {
                 Err(Failure::failed(format!("{} keys cannot be imported; {ADVICE}", grouped(count))))
+            }
+            (Handling::List, 0) if self.has_libraries => {
+                Err(Failure::failed(format!("function libraries cannot be imported; {ADVICE}")))
             }
             _ => Ok(()),
         }

@@ -1,8 +1,12 @@
 //! The part of a command's row that a group needs: the facts, and the functions that work on keys.
 
+use std::borrow::Cow;
+
+use net::level::Level;
+
 use super::deciding::{Caller, Decision};
 use super::waiting::Blocks;
-use super::work::Job;
+use super::work::{Job, check_at};
 use crate::base::errors::Stop;
 use crate::data::keyspace::Keyspace;
 use crate::entry::command::Call;
@@ -39,6 +43,12 @@ impl Operation {
     #[inline]
     pub fn is_decided(&self) -> bool {
         self.decide.is_some()
+    }
+
+    /// Checks a command's words as a cluster at `level` does before it looks at keys. The error is its reply.
+    pub fn check_arguments(&self, level: Level, words: &[&[u8]]) -> Result<(), Cow<'static, str>> {
+        let work = self.work.filter(|_| !self.is_decided());
+        work.map_or(Ok(()), |(_, work)| check_at(level, self.name, work, words))
     }
 }
 

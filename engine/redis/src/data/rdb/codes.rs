@@ -6,7 +6,7 @@ pub(super) const VERSION: u16 = 10;
 pub(super) const VERSION_ACTIVE_TIMES: u16 = 11;
 /// The version of Redis 7.4, which is written for fields with deadlines.
 pub(super) const VERSION_FIELD_DEADLINES: u16 = 12;
-/// The newest version whose types are known: that of Redis 8.8.
+/// The newest version whose types RESTORE takes: that of Redis 8.8.
 pub(super) const VERSION_MAX: u16 = 14;
 /// The version of Valkey 9.
 pub(super) const VERSION_VALKEY: u16 = 80;
@@ -44,9 +44,16 @@ pub(super) const STREAM_RELEASED: u8 = 27;
 pub(super) const ARRAY: u8 = 28;
 
 // Records of a file that are no keys.
-pub(super) const FIRST_RECORD: u8 = 240;
+pub(super) const ENTERPRISE_IDLE_TIME: u8 = 107;
+pub(super) const ENTERPRISE_SLOT: u8 = 121;
+pub(super) const DRAGONFLY_FLAGS: u8 = 220;
+pub(super) const NO_EVICTION: u8 = 241;
+pub(super) const TEMPLATE: u8 = 242;
+pub(super) const KEY_METADATA: u8 = 243;
+pub(super) const VALKEY_SLOT_IMPORT: u8 = 243;
 pub(super) const SLOT_SIZES: u8 = 244;
 pub(super) const LIBRARY: u8 = 245;
+pub(super) const CANDIDATE_LIBRARY: u8 = 246;
 pub(super) const MODULE_DATA: u8 = 247;
 pub(super) const IDLE_TIME: u8 = 248;
 pub(super) const FREQUENCY: u8 = 249;
@@ -56,6 +63,9 @@ pub(super) const EXPIRES_MS: u8 = 252;
 pub(super) const EXPIRES_SECONDS: u8 = 253;
 pub(super) const DATABASE: u8 = 254;
 pub(super) const END: u8 = 255;
+
+/// The bit of [`DRAGONFLY_FLAGS`] which says that four more bytes follow.
+pub(super) const HAS_MEMCACHED_FLAGS: u32 = 2;
 
 // Flags of a stream entry.
 pub(super) const ENTRY_DELETED: i64 = 1;

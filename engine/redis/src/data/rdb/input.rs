@@ -3,7 +3,6 @@
 
 use std::io::{self, Read};
 
-use super::codes::CHECKSUM;
 use super::{RdbError, StreamId, lzf};
 
 /// The longest string that is read where no long string is expected. One string may pack several elements.
@@ -11,15 +10,14 @@ pub(super) const PACKED_BYTES_MAX: usize = 64 << 20;
 
 const CUT_OFF: RdbError = RdbError::Damaged("it ends too early");
 
-/// RDB bytes, with the count and the checksum of those read.
+/// RDB bytes, with the count of those read.
 pub(crate) struct Input<R> {
     source: R,
     offset: u64,
     string_bytes_max: usize,
-    digest: Option<crc::Digest<'static, u64, crc::Table<16>>>,
     /// Whether a string that is too long is skipped and read as empty, instead of being refused.
     pub(super) skips_long_strings: bool,
-    /// Why such a string was skipped.
+    /// Why the value that is being read cannot be stored, such as for a skipped string.
     pub(super) skipped: Option<RdbError>,
 }
 
@@ -35,7 +33,6 @@ impl<R: Read> Input<R> {
             source,
             offset: 0,
             string_bytes_max: PACKED_BYTES_MAX,
-            digest: None,
             skips_long_strings: false,
             skipped: None,
         }
@@ -49,13 +46,13 @@ impl<R: Read> Input<R> {
         self.offset
     }
 
-    /// Has it keep the checksum of what it reads. That of a payload is checked beforehand.
-    pub(super) fn with_checksum(self) -> Input<R> {
-        Input { digest: Some(CHECKSUM.digest()), ..self }
+    pub(super) fn source(&mut self) -> &mut R {
+        &mut self.source
     }
 
-    pub(super) fn checksum(&self) -> u64 {
-        self.digest.clone().expect("a file is read with its checksum").finalize()
+    /// Notes that the value that is being read cannot be stored, because it is `what`.
+    pub(super) fn skip_value(&mut self, what: &str) {
+        self.skipped = Some(RdbError::Unsupported(what.to_owned()));
     }
 
     #[inline(always)] // a single byte then needs no call
@@ -64,7 +61,6 @@ impl<R: Read> Input<R> {
             io::ErrorKind::UnexpectedEof => CUT_OFF,
             _ => RdbError::Io(error),
         })?;
-        self.digest.iter_mut().for_each(|digest| digest.update(bytes));
         self.offset += bytes.len() as u64;
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 mod codes;
 mod encoder;
+mod extensions;
 mod file;
 pub(crate) mod input;
 mod lzf;
@@ -14,6 +15,7 @@ mod packed;
 mod payload;
 mod rebuild;
 pub(crate) mod replay;
+mod roaring;
 pub(crate) mod stored;
 mod streams;
 mod url;
@@ -21,7 +23,8 @@ mod values;
 mod writer;
 
 pub use encoder::{Encoder, Flavour, Format};
-pub use file::{File, Key, Record};
+pub use extensions::MEMBER_DEADLINE;
+pub use file::{File, Key, Record, begins_as_file};
 pub use packed::ItemLengths;
 pub use payload::Payload;
 pub use rebuild::Rebuild;

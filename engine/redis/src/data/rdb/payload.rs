@@ -1,5 +1,6 @@
 //! The payloads of DUMP and FUNCTION DUMP: RDB data, a version and a checksum.
 
+use super::extensions::{self, Family, Layout, Templates};
 use super::input::Input;
 use super::{Encoder, Format, ItemLengths, RdbError, Sink, codes, output, values};
 use crate::base::dialect::Dialect;
@@ -8,9 +9,9 @@ use crate::base::limits::{STRING_BYTES_MAX, pulsing_slices};
 /// The bytes of version and checksum.
 pub(super) const SEAL_BYTES: usize = 10;
 
-/// A payload whose version and checksum are right.
+/// A payload whose checksum is right: its RDB data, and its version.
 #[derive(Clone, Copy, Debug)]
-pub struct Payload<'a>(&'a [u8]);
+pub struct Payload<'a>(&'a [u8], u16);
 
 impl<'a> Payload<'a> {
     /// Checks the checksum. Any version is taken, because an unknown type is refused when the value is read. The error is Redis's reply.
@@ -23,9 +24,32 @@ impl<'a> Payload<'a> {
         const WRONG: &str = "ERR DUMP payload version or checksum are wrong";
         let (summed, sum) = bytes.split_last_chunk().ok_or(WRONG)?;
         let (body, version) = summed.split_last_chunk().ok_or(WRONG)?;
-        let is_taken = dialect.is_8()
-            || matches!(u16::from_le_bytes(*version), 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
-        (is_taken && checksum(summed) == u64::from_le_bytes(*sum)).then_some(Payload(body)).ok_or(WRONG)
+        let version = u16::from_le_bytes(*version);
+        let is_taken = dialect.is_8() || matches!(version, 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
+        (is_taken && checksum(summed) == u64::from_le_bytes(*sum))
+            .then_some(Payload(body, version))
+            .ok_or(WRONG)
+    }
+
+    /// Whether RESTORE reads its type as [`Payload::any_value`] does.
+    pub fn is_restorable(self) -> bool {
+        matches!(self.code().and_then(|code| Layout::of(Family::of(self.1), code)), Some(Layout::Common(_)))
+    }
+
+    /// Hands the elements of its value to `sink`, whichever server has written it. If the value cannot be
+    /// stored, it returns the reason, and the elements that `sink` got are not the value.
+    pub fn any_value<E: From<RdbError>>(self, sink: &mut Sink<'_, E>) -> Result<Option<RdbError>, E> {
+        let (mut input, family) =
+            (Input::new(self.0).with_strings_up_to(STRING_BYTES_MAX), Family::of(self.1));
+        let mut code = input.byte()?;
+        if (code, family) == (codes::KEY_METADATA, Family::Redis) {
+            code = extensions::skip_key_metadata(&mut input).and_then(|()| input.byte())?;
+        }
+        match Layout::of(family, code) {
+            Some(Layout::Opaque(what)) => Ok(Some(RdbError::Unsupported(what.to_owned()))),
+            Some(layout) => layout.read(&mut input, &Templates::new(), sink),
+            None => Ok(Some(super::file::unknown(code, self.1))),
+        }
     }
 
     /// Whether its value is a hash whose fields may have deadlines.
@@ -33,7 +57,7 @@ impl<'a> Payload<'a> {
         matches!(self.code(), Some(codes::HASH_TTLS | codes::HASH_TTLS_LISTPACK | codes::HASH_TTLS_VALKEY))
     }
 
-    /// Hands the elements of its value to `sink`.
+    /// Hands the elements of its value to `sink`, as RESTORE reads them.
     pub fn value<E: From<RdbError>>(self, sink: &mut Sink<'_, E>) -> Result<(), E> {
         self.value_within(STRING_BYTES_MAX, sink)
     }

@@ -62,10 +62,11 @@ fn read(bytes: &[u8]) -> Result<String, RdbError> {
     while let Some(record) = file.record()? {
         let Record::Key(key) = record else { continue };
         words.push(format!("{} {:?}", key.db, key.expires_ms));
-        file.value::<RdbError>(&key, &mut |element| {
+        let refusal = file.value::<RdbError>(&key, &mut |element| {
             words.push(show(element));
             Ok(())
         })?;
+        refusal.map_or(Ok(()), Err)?;
     }
     Ok(words.join(" "))
 }
@@ -86,11 +87,67 @@ fn every_encoding_is_read_and_no_part_of_a_file_is_a_file() {
 #[test]
 fn what_cannot_be_stored_is_named() {
     for (value, words) in [
-        (&b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"[..], "the module type ReJSON-RL"),
-        (b"\x63", "RDB type 99"),
-        (b"\0\xc3\x01\x80\xff\xff\xff\xff", "a string of more than 512 MiB"),
+        (&b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\0"[..], "the module type ReJSON-RL"),
+        (b"\x63", "type or record 99 of RDB version 12"),
+        (b"\0\xc3\x01\x80\xff\xff\xff\xffx", "a string of more than 512 MiB"),
     ] {
         assert_eq!(read(&file_of(value)).unwrap_err().to_string(), format!("{words} is not supported"));
+    }
+}
+
+/// Values that only the tools read: the version of their data, and their elements or why they cannot be stored.
+const EXTENSIONS: &[(u16, &[u8], &str)] = &[
+    (12, b"\x16\x02\0\x01a\x011\x09\x01b\x012", "a=1 b=2@9"),
+    (12, b"\x17\x0e\x0e\0\0\0\x03\0\x81a\x02\x01\x01\x09\x01\xff", "a=1@9"),
+    (15, b"\x1d\x01\x01\x01f\x0b\x0b\0\0\0\x02\0\x05\x01\x03\x01\xff", "f=3"),
+    (15, b"\x1f\0\x0a\x0a\0\0\0\x01\0\x81f\x02\xff\x01v", "f=v"),
+    (17, b"\xf3\x01ABCD\x02\x07\0\x1f\x01\x01\x01f\x01v", "f=v"),
+    (16, b"\x21\x02\x1e\x01\0\0\0\0\0\0\0\0\0\0\0\x3a\x30\0\0\x01\0\0\0\0\0\0\0\x10\0\0\0\x01\0", "@\\x00"),
+    (16, b"\x21\x80\x20\0\0\x01\x08\0\0\0\0\0\0\0\0", "a bitmap of more than 512 MiB"),
+    (17, b"\x22\0\0\0\0\0\0\0\0\x0c\x0c\0\0\0\x02\0\x81a\x02\0\x01\xff", "a"),
+    (17, b"\x22\x09\0\0\0\0\0\0\0\x0c\x0c\0\0\0\x02\0\x81a\x02\x09\x01\xff", MEMBER_DEADLINE),
+    (17, b"\x23\x09\0\0\0\0\0\0\0\x02\x01\x01a\0\x01b", MEMBER_DEADLINE),
+    (9, b"\x1f\x02\x01a\x011\xc0\xff\x01b\x012\xc0\x01", "a=1 b=2@1675209601000"),
+    (9, b"\x20\x01\x01a\xc0\xff", "a"),
+    (9, b"\x20\x01\x01a\xc0\x01", MEMBER_DEADLINE),
+    (9, b"\x1e\x02{}", "a JSON value of Dragonfly"),
+    (9, b"\x40\x01s0123456789abcdef\x01\x01k\0", "a cron job of KeyDB"),
+    (81, b"\x17\x01\x01p\x01\x01f\x01v", "a path hash of Valkey"),
+];
+
+fn payload_of(version: u16, value: &[u8]) -> Vec<u8> {
+    let mut bytes = [value, &version.to_le_bytes()].concat();
+    bytes.extend(codes::CHECKSUM.checksum(&bytes).to_le_bytes());
+    bytes
+}
+
+fn read_any(payload: &[u8]) -> Result<String, RdbError> {
+    let mut words = Vec::new();
+    let refusal = Payload::open(payload).unwrap().any_value::<RdbError>(&mut |element| {
+        words.push(show(element));
+        Ok(())
+    })?;
+    Ok(if let Some(RdbError::Unsupported(what)) = refusal { what } else { words.join(" ") })
+}
+
+#[test]
+fn the_version_says_what_a_type_means_and_restore_takes_no_extension() {
+    let mut rng = fastrand::Rng::with_seed(33);
+    for (version, value, wanted) in EXTENSIONS {
+        let payload = payload_of(*version, value);
+        assert_eq!(read_any(&payload).unwrap(), *wanted);
+        assert!(
+            (0..value.len()).all(|len| read_any(&payload_of(*version, &value[..len])).is_err()),
+            "{wanted}"
+        );
+        assert!(!Payload::open(&payload).unwrap().is_restorable());
+        // Logs hold such calls, and they had no effect.
+        assert!(
+            TestKeys::default().call(&[b"restore", b"k", b"0", &payload]).starts_with(b"-ERR"),
+            "{wanted}"
+        );
+        // No change of a byte leads to a panic.
+        (0..300).for_each(|_| drop(read_any(&payload_of(*version, &mutated(value, &mut rng)))));
     }
 }
 

@@ -1,4 +1,6 @@
-//! Reads a value in any of its RDB encodings.
+//! Reads a value in any of the RDB encodings that RESTORE takes.
+//!
+//! Logs hold payloads, so what this file accepts must not change. Further types are [extensions](super::extensions).
 
 use std::io::Read;
 use std::num::NonZeroU64;
@@ -87,7 +89,7 @@ fn counted<E: From<RdbError>>(
     }
 }
 
-fn unpack<E: From<RdbError>>(
+pub(super) fn unpack<E: From<RdbError>>(
     input: &mut Input<impl Read>,
     packing: Packing,
     code: u8,
@@ -127,6 +129,6 @@ fn score(number: Option<f64>) -> Result<f64, RdbError> {
 }
 
 /// A field's deadline, within what Redis takes. Valkey takes later ones.
-fn deadline(ms: u64) -> NonZeroU64 {
+pub(super) fn deadline(ms: u64) -> NonZeroU64 {
     NonZeroU64::new(ms.min(FIELD_DEADLINE_MS_MAX)).unwrap_or(NonZeroU64::MIN)
 }

@@ -20,6 +20,31 @@ pub(crate) struct Functions {
     compiled: HashMap<Vec<u8>, (Rc<Library>, Registered)>,
 }
 
+/// Function libraries outside of a group. A tool learns from them whether a cluster would take a library.
+#[derive(Default)]
+pub struct TrialLibraries {
+    functions: Functions,
+    budget: Rc<Budget>,
+    loaded: Libraries,
+}
+
+impl TrialLibraries {
+    /// Adds or replaces a library as FUNCTION LOAD does, or returns the error of that command.
+    pub fn load(&mut self, code: &[u8]) -> Result<(), String> {
+        let mut all = self.loaded.clone();
+        for library in self.functions.examine([Ok(code.to_vec())], &self.budget)?.all() {
+            all.remove(&library.name);
+            all.add(Rc::clone(library))?;
+        }
+        all.encode().map(|_| self.loaded = all)
+    }
+
+    /// Removes a library, and returns whether there was one of that name.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.loaded.remove(name).is_some()
+    }
+}
+
 impl Functions {
     /// The libraries in a group's stored bytes. Compiled libraries that differ from them are dropped.
     pub(crate) fn libraries(&mut self, stored: &Rc<[u8]>) -> Result<Rc<Libraries>, String> {

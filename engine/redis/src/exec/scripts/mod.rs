@@ -35,6 +35,7 @@ use crate::data::scripts::StoredScripts;
 pub(crate) use budget::{Budget, Stopped};
 pub use budget::{KILLED, time_ms};
 pub(crate) use functions::Functions;
+pub use functions::TrialLibraries;
 use json::Settings;
 use machine::{Machine, Role};
 use numbers::general;
