@@ -885,6 +885,31 @@ fn the_scrub_finds_rot_in_sorted_files() {
 }
 
 #[test]
+fn an_older_volume_does_not_vote() {
+    on_many_seeds(wrong_disk_scripts::an_older_volume_does_not_vote);
+}
+
+#[test]
+fn an_older_copy_does_not_vote() {
+    on_many_seeds(wrong_disk_scripts::an_older_copy_does_not_vote);
+}
+
+#[test]
+fn a_copied_cluster_starts_once_all_have_met() {
+    on_many_seeds(wrong_disk_scripts::a_copied_cluster_starts_once_all_have_met);
+}
+
+#[test]
+fn a_copy_displaces_no_paused_node() {
+    on_many_seeds(wrong_disk_scripts::a_copy_displaces_no_paused_node);
+}
+
+#[test]
+fn a_founder_that_forgot_its_peers_serves_nobody() {
+    on_many_seeds(wrong_disk_scripts::a_founder_that_forgot_its_peers_serves_nobody);
+}
+
+#[test]
 fn a_copy_displaces_no_running_node() {
     on_many_seeds(wrong_disk_scripts::a_copy_displaces_no_running_node);
 }

@@ -103,28 +103,114 @@ fn a_follower_with_an_older_copy_of_its_directory_catches_up_under_the_same_lead
     assert_keys(&cluster, 2, 200);
 }
 
+/// Replaces the directory of a stopped node by a copy of it.
+fn replace_by_copy(cluster: &Cluster, id: u16) {
+    in_directory(cluster, id, "cp -a . ../moving; rm -r ./*; cp -a ../moving/. .; rm -r ../moving");
+}
+
+fn confirm_copy(data: &std::path::Path, words: &str) {
+    let output = shell(data, "$R confirm-copy --data .");
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(words), "{output:?}");
+}
+
+/// Asserts that the node serves no read of `k0`: it closes the connection, or answers with an error.
+#[track_caller]
+fn assert_unserved(cluster: &Cluster, id: u16) {
+    let reply = connect(cluster.address(id)).line("GET k0");
+    assert!(reply.as_ref().ok().is_none_or(|reply| reply.error_code().is_some()), "{reply:?}");
+}
+
+fn await_log(cluster: &Cluster, id: u16, words: &str) {
+    assert!(
+        poll::until(Instant::now() + PATIENCE, || cluster.log(id).contains(words)),
+        "{}",
+        cluster.log(id)
+    );
+}
+
 #[test]
-fn a_copy_of_a_running_node_ends_and_displaces_nothing() {
+fn a_copy_takes_a_new_address_only_when_it_is_confirmed() {
     let mut cluster = start(Options { groups: Some(1), ..Options::default() });
+    cluster.stop(3).expect("it ends");
+    in_directory(&cluster, 3, "cp -a . ../copy");
+    cluster.start_node(3).expect("it starts");
     write_keys(&cluster, "k");
-    // Node 1 dials its peers, and node 3 is dialled. The copies' boot numbers are equal to their nodes', and then higher.
-    for id in [1, 3] {
-        cluster.stop(id).expect("it ends");
-        in_directory(&cluster, id, &format!("cp -a . ../copy{id}"));
-        cluster.start_node(id).expect("it starts");
-        cluster.wait_caught_up(PATIENCE).expect("it is back");
-        let (mut copy, client) = (cluster.spec(id), &mut connect(cluster.address(id)));
-        replace(&mut copy, "--data", cluster.data(id).with_file_name(format!("copy{id}")));
-        replace(&mut copy, "--client", format!("127.0.0.1:{}", free_ports(1)));
-        replace(&mut copy, "--cluster", format!("{id}=127.0.0.1:{}", free_ports(1)));
-        let words = format!("node {id} is running already");
-        for _ in 0..2 {
-            let (ended, log) = run_to_end(copy.clone());
-            assert!(ended.code() == Some(2) && log.contains(&words), "{ended}\n{log}");
-            assert_eq!(lines(client, "DBSIZE"), Value::Integer(100));
-        }
-        assert!(cluster.ids().any(|peer| cluster.log(peer).contains(&words)), "a peer says why");
-    }
+    let (mut copy, data) = (cluster.spec(3), cluster.data(3).with_file_name("copy"));
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    replace(&mut copy, "--data", &data);
+    replace(&mut copy, "--cluster", format!("3={address}"));
+    let mut beside = copy.clone();
+    replace(&mut beside, "--client", format!("127.0.0.1:{}", free_ports(1)));
+    cluster.pause(3);
+    let (ended, log) = run_to_end(beside);
+    assert!(
+        ended.code() == Some(2) && log.contains("If the original will never run again"),
+        "{ended}\n{log}"
+    );
+    cluster.resume(3);
+    assert_keys(&cluster, 3, 100);
+
+    cluster.kill(3);
+    confirm_copy(&cluster.data(3), "is no copy");
+    confirm_copy(&data, "replaces its original");
+    cluster.launch_as(3, copy).and_then(|()| cluster.wait_ready(3)).expect("it starts");
+    await_log(&cluster, 3, "has all that its disk may have lacked");
+    let members = || shell(&data, &format!("$R member ls --target {}", cluster.address(1))).stdout;
+    assert!(poll::until(Instant::now() + PATIENCE, || String::from_utf8_lossy(&members()).contains(&address)));
+    cluster.kill(1);
+    write_keys(&cluster, "after");
+    assert_eq!(lines(&mut connect(cluster.address(3)), "DBSIZE"), Value::Integer(200));
+}
+
+#[test]
+fn an_older_copy_that_is_written_over_its_directory_loses_no_write() {
+    let mut cluster = start(Options { groups: Some(1), ..Options::default() });
+    cluster.stop(2).expect("it ends");
+    in_directory(&cluster, 2, "cp -a . ../older");
+    cluster.start_node(2).expect("it starts");
+    cluster.kill(3);
+    write_keys(&cluster, "k");
+    cluster.kill_all();
+    in_directory(&cluster, 2, "cp -a ../older/. .");
+    [2, 3].into_iter().try_for_each(|id| cluster.start_node(id)).expect("they start");
+    await_log(&cluster, 3, "2 of 2 groups have no leader");
+    assert_unserved(&cluster, 3);
+    cluster.start_node(1).expect("it starts");
+    assert_keys(&cluster, 2, 100);
+}
+
+#[test]
+fn a_copied_cluster_starts_once_its_members_have_met_or_are_confirmed() {
+    let mut cluster = start(Options { shards: 2, groups: Some(2), ..Options::default() });
+    write_and_save(&cluster, "k");
+    cluster.kill_all();
+    let list = Vec::from_iter((1..=3).map(|id| format!("{id}=127.0.0.1:{}", free_ports(2)))).join(",");
+    let start_copy = |cluster: &mut Cluster, id| {
+        replace_by_copy(cluster, id);
+        let mut spec = cluster.spec(id);
+        replace(&mut spec, "--cluster", &list);
+        cluster.launch_as(id, spec).and_then(|()| cluster.wait_ready(id)).expect("it starts");
+    };
+    (1..=3).for_each(|id| start_copy(&mut cluster, id));
+    assert_keys(&cluster, 1, 100);
+    cluster.wait_caught_up(PATIENCE).expect("all have the keys");
+
+    cluster.kill_all();
+    (1..=2).for_each(|id| start_copy(&mut cluster, id));
+    await_log(&cluster, 1, "3 of 3 groups have no leader");
+    assert_unserved(&cluster, 1);
+    (1..=2).for_each(|id| confirm_copy(&cluster.data(id), "replaces its original"));
+    assert_keys(&cluster, 1, 100);
+}
+
+#[test]
+fn the_copy_of_a_single_node_starts() {
+    let mut cluster = one_node(2);
+    write_keys(&cluster, "k");
+    cluster.kill_all();
+    replace_by_copy(&cluster, 1);
+    cluster.start_all().expect("it starts");
+    assert_keys(&cluster, 1, 100);
 }
 
 /// The kinds of files in a directory. `$s` is the number of a shard, or stands for all.
@@ -255,7 +341,7 @@ fn a_restore_needs_no_file_of_the_control_group() {
 }
 
 #[test]
-fn a_cluster_that_was_founded_by_accident_is_not_ready_and_joins_no_other() {
+fn a_cluster_that_was_founded_by_accident_serves_no_client_and_joins_no_other() {
     let mut cluster = start(Options { nodes: 1, spare: 2, groups: Some(1), ..Options::default() });
     for id in [2, 3] {
         cluster
@@ -266,14 +352,18 @@ fn a_cluster_that_was_founded_by_accident_is_not_ready_and_joins_no_other() {
     }
     cluster.kill(1);
     cluster.wipe(1).and_then(|()| cluster.start_node(1)).expect("it founds anew");
-    let checked = || shell(&cluster.data(1), &format!("$R status --check --target {}", cluster.address(1)));
-    assert!(
-        poll::until(Instant::now() + PATIENCE, || String::from_utf8_lossy(&checked().stderr)
-            .contains("by accident")),
-        "{:?}",
-        checked()
-    );
+    await_log(&cluster, 1, "by accident");
+    let checked = shell(&cluster.data(1), &format!("$R status --check --target {}", cluster.address(1)));
+    refused(&checked, 1, &["serves no client", "by accident"]);
+    assert_unserved(&cluster, 1);
+    assert!(connect(cluster.address(1)).line("PING").is_err(), "a load balancer must not take it");
+    // A restart does not open it, not even while its former peers are silent.
     cluster.kill(1);
+    [2, 3].into_iter().for_each(|id| cluster.pause(id));
+    cluster.start_node(1).expect("it starts");
+    assert_unserved(&cluster, 1);
+    cluster.kill(1);
+    [2, 3].into_iter().for_each(|id| cluster.resume(id));
     for member in [cluster.peer_address(2), cluster.address(2)] {
         let (ended, log) = run_to_end(super::growing::joining(&cluster, 1, member));
         assert!(ended.code() == Some(2) && log.contains("join with an empty directory"), "{ended}\n{log}");

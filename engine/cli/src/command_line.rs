@@ -77,6 +77,7 @@ pub(crate) enum Chosen {
     Group(cluster::group::GroupArgs),
     Balance(cluster::balance::BalanceArgs),
     Password(cluster::password::PasswordArgs),
+    ConfirmCopy(cluster::confirm_copy::ConfirmCopyArgs),
     Doctor(doctor::DoctorArgs),
     Completions(help::CompletionsArgs),
     Man(help::ManArgs),

@@ -126,6 +126,7 @@ fn run(log: &str, access: access::AccessArgs, command: Chosen, matches: &ArgMatc
         Chosen::Group(args) => cluster::group::run(&args),
         Chosen::Balance(args) => cluster::balance::run(&args),
         Chosen::Password(args) => cluster::password::run(&args),
+        Chosen::ConfirmCopy(args) => cluster::confirm_copy::run(&args),
         Chosen::Doctor(args) => doctor::run(&args),
         Chosen::Completions(args) => help::print_completions(command_line(), &args),
         Chosen::Man(args) => help::write_man_pages(command_line(), &args),

@@ -89,7 +89,7 @@ impl Raft {
         let voter = self.configs.membership.is_voter(node)
             || !mutant!(RemovedStaySilent)
                 && self.configs.fallback().is_some_and(|fallback| fallback.is_voter(node));
-        self.standing == Standing::Normal && self.term.next() > self.term && voter
+        self.counts_as(Standing::Normal) && self.term.next() > self.term && voter
     }
 
     /// Campaigns now instead of at its election timeout. Nothing happens if it leads, campaigns
@@ -103,7 +103,9 @@ impl Raft {
 
     pub(crate) fn election_timeout(&mut self) {
         self.reset_election_deadline();
-        if self.promotable() {
+        if self.promotable()
+            || self.meeting().is_some() && self.configs.membership.is_voter(self.settings.node)
+        {
             self.start_pre_vote();
         } else {
             self.set_leader(None);
@@ -125,6 +127,10 @@ impl Raft {
         self.set_leader(None);
         let (own, mut poll) = self.poll(false);
         poll.granted = own.map_or(poll.granted, |own| poll.granted.with(own));
+        if self.meeting().is_some() {
+            poll.to_tell = poll.to_ask;
+            self.meet_asker(self.settings.node, self.log.last());
+        }
         self.state = State::PreCandidate(Box::new(poll));
         self.count_votes();
     }
@@ -168,6 +174,7 @@ impl Raft {
             Tally::Pending => {}
             Tally::Lost => self.state = State::Follower,
             Tally::Won if real => self.become_leader(),
+            Tally::Won if self.meeting().is_some() && !self.promotable() => {}
             Tally::Won => self.start_election(false),
         }
     }
@@ -194,6 +201,9 @@ impl Raft {
     }
 
     fn become_leader(&mut self) {
+        if self.meeting().is_some() {
+            self.catch_up_ends();
+        }
         let noop = EntryId::new(self.term, self.log.last().index.next());
         let beat = self.next_beat(self.now);
         let membership = &self.configs.membership;
@@ -209,9 +219,14 @@ impl Raft {
         if mutant!(UpToDateByIndex) { last.index >= self.log.last().index } else { last >= self.log.last() }
     }
 
+    /// Whether this replica's standing lets it vote for a log that ends at `last`.
+    fn may_elect(&self, last: EntryId) -> bool {
+        self.standing.votes() || self.copy_may_elect(last) || mutant!(RecoveringVotes)
+    }
+
     pub(crate) fn step_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
-        let free = !self.leader_lives(from) && !self.is_bound_by_lease();
-        let free = free && (self.standing.votes() || mutant!(RecoveringVotes));
+        self.meet_asker(from, last);
+        let free = !self.leader_lives(from) && !self.is_bound_by_lease() && self.may_elect(last);
         let granted = term > self.term && free && self.up_to_date(last);
         let term = if granted { term } else { self.term };
         self.owed.answer(from, Answer::PreVote { term, granted });
@@ -235,7 +250,7 @@ impl Raft {
     /// live leader forbids it was decided when the term was met.
     pub(crate) fn step_vote(&mut self, from: NodeId, last: EntryId, transfer: bool) {
         let bound = self.is_bound_by_lease() && !transfer;
-        let able = self.standing.votes() || mutant!(RecoveringVotes);
+        let able = self.may_elect(last);
         let deaf = mutant!(LearnersRefuseVotes) && !self.configs.membership.is_voter(self.settings.node);
         if bound || !able || deaf {
             self.owed.answer(from, Answer::VoteRefused);

@@ -66,6 +66,7 @@ macro_rules! mutant {
 
 mod changes;
 mod config;
+mod copies;
 mod election;
 pub mod entry;
 mod event;

@@ -8,6 +8,7 @@
 //! The leader answers only after a quorum has confirmed it. A replica whose disk was *rolled back* has forgotten later terms too,
 //! and could confirm a deposed leader. So it acknowledges nothing before that answer.
 
+use crate::copies::{COPY_NONCE, CopyMeeting};
 use crate::event::Event;
 use crate::following::Owed;
 use crate::id::{EntryId, Index, NodeId, Time};
@@ -16,7 +17,7 @@ use crate::replica::{Raft, State};
 use crate::settings::Standing;
 
 /// How far a recovering replica is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Recovery {
     /// Names the question: an answer to one of an earlier start is none.
     nonce: u64,
@@ -25,6 +26,8 @@ pub(crate) struct Recovery {
     floor: Option<Index>,
     /// Its term and vote may be older than those that it has promised.
     doubts_term: bool,
+    /// Only on a [copy](crate::copies) of a disk that has lost nothing else.
+    pub(crate) meeting: Option<CopyMeeting>,
 }
 
 impl Raft {
@@ -33,7 +36,7 @@ impl Raft {
     /// that standing is durable.
     pub fn recover(&mut self, now: Time) {
         self.hear(now);
-        if self.standing.votes() {
+        if self.stored_standing().votes() {
             self.become_follower(self.term);
             self.standing = Standing::Recovering;
             self.start_recovery();
@@ -44,11 +47,17 @@ impl Raft {
     /// and empty, and none of them may get this call.
     pub fn found(&mut self, now: Time) {
         self.hear(now);
-        if self.standing == Standing::Joining {
+        if self.may_found() {
             (self.standing, self.recovery) = (Standing::Normal, None);
             self.reset_election_deadline();
             self.campaign(now);
         }
+    }
+
+    /// Whether [`Raft::found`] would have an effect.
+    #[must_use]
+    pub fn may_found(&self) -> bool {
+        self.counts_as(Standing::Joining)
     }
 
     /// This replica's disk has gone back, with its term and vote. It [recovers](Raft::recover) from a leader that was confirmed
@@ -64,7 +73,7 @@ impl Raft {
 
     /// Whether this replica must acknowledge nothing, as it may have followed a later leader.
     pub(crate) fn doubts_term(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| recovery.doubts_term)
+        self.recovery.as_ref().is_some_and(|recovery| recovery.doubts_term && !self.has_met())
     }
 
     /// The entries from `from` on cannot be read any more, whoever acknowledged them: the log ends before them, and this replica
@@ -98,9 +107,10 @@ impl Raft {
     }
 
     pub(crate) fn start_recovery(&mut self) {
-        let nonce = self.random.draw() ^ self.now.0;
+        let (nonce, doubts_term) =
+            ((self.random.draw() ^ self.now.0).max(COPY_NONCE + 1), self.doubts_term());
         self.recovery =
-            Some(Box::new(Recovery { nonce, ask_due: true, floor: None, doubts_term: self.doubts_term() }));
+            Some(Box::new(Recovery { nonce, ask_due: true, floor: None, doubts_term, meeting: None }));
     }
 
     /// The question to the leader, if one is due.
@@ -131,6 +141,9 @@ impl Raft {
 
     /// A follower has lost entries: what it acknowledged is void.
     pub(crate) fn step_recover(&mut self, from: NodeId, nonce: u64) {
+        if nonce == COPY_NONCE {
+            return self.meet_copy(from);
+        }
         self.wake_leader();
         let (now, next) = (self.now, self.log.last().index);
         let Some(slot) = self.configs.membership.slot(from) else { return };

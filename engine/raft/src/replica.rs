@@ -85,6 +85,8 @@ pub(crate) enum State {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Poll {
     pub(crate) to_ask: Slots,
+    /// Those of them that are first told that this replica is a [copy](crate::copies).
+    pub(crate) to_tell: Slots,
     pub(crate) granted: Slots,
     pub(crate) rejected: Slots,
     pub(crate) transfer: bool,
@@ -249,7 +251,7 @@ impl Raft {
             term: self.term,
             vote: self.vote,
             commit: self.recordable_commit(),
-            standing: self.standing,
+            standing: self.stored_standing(),
         };
         if self.is_faulted() && self.durability.standing_issued() == Standing::Faulted {
             return None;

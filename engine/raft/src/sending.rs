@@ -4,6 +4,7 @@
 //! proposals become one append, a newer answer replaces an older one, and a peer whose link is slow
 //! holds no memory.
 
+use crate::copies::COPY_NONCE;
 use crate::following::{Answer, Reply};
 use crate::id::{Index, NodeId, Time};
 use crate::leading::Leading;
@@ -40,7 +41,10 @@ impl Raft {
 
     fn due(&self, to: NodeId) -> Option<Due> {
         // A standing that a crash would forget is told to nobody.
-        if self.is_faulted() || to == self.settings.node || self.durability.standing() != self.standing {
+        if self.is_faulted()
+            || to == self.settings.node
+            || self.durability.standing() != self.stored_standing()
+        {
             return None;
         }
         let sendable = |answer: Answer| answer != Answer::VoteGranted || self.promise_holds();
@@ -125,6 +129,10 @@ impl Raft {
         let slot = self.configs.membership.slot(to)?;
         let last = self.log.last();
         let (term, body) = match &mut self.state {
+            State::PreCandidate(poll) if poll.to_tell.has(slot) => {
+                poll.to_tell = poll.to_tell.without(slot);
+                (self.term, Body::Recover { nonce: COPY_NONCE })
+            }
             State::PreCandidate(poll) => {
                 poll.to_ask = poll.to_ask.without(slot);
                 (self.term.next(), Body::PreVote { last })

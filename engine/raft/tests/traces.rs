@@ -163,6 +163,8 @@ fn command(stage: &mut Stage, line: &str) {
         "lost" => stage.node(node()).raft.peer_lost(now, node_id(words[1])),
         "recover" => stage.node(node()).raft.recover(now),
         "rolled-back" => stage.node(node()).raft.recover_from_rollback(now),
+        "copied" => nodes().into_iter().for_each(|node| stage.node(node).raft.recover_from_copy(now)),
+        "confirmed" => nodes().into_iter().for_each(|node| stage.node(node).raft.confirm_copy()),
         "lease" => stage.lease(node()),
         "timers" => stage.timers(),
         "deliver" => stage.deliver(&links(), true),

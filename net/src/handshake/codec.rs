@@ -31,6 +31,7 @@ pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
             writer.u16(match hello.kind {
                 Kind::Raft => 0,
                 Kind::Snapshot => 1,
+                Kind::RaftOfCopy => 2,
             });
             writer.u16(hello.wanted.0);
             writer.u16(hello.wanted_shard);
@@ -119,6 +120,7 @@ fn body_decode(kind: u16, fields: &mut Fields<'_>) -> Result<Message, HandshakeE
             kind: match fields.u16("the purpose")? {
                 0 => Kind::Raft,
                 1 => Kind::Snapshot,
+                2 => Kind::RaftOfCopy,
                 _ => return Err(fields.wrong("the purpose")),
             },
             wanted: NodeId(fields.u16("the wanted node")?),

@@ -111,6 +111,11 @@ pub enum Refusal {
          copy as a cluster of its own"
     )]
     Doubled(NodeId),
+    /// The caller runs on a copy of its data directory, and this node does not.
+    #[error(
+        "node {0} runs on a copy of its data directory, so it is only called, at the address that the cluster knows"
+    )]
+    Copy(NodeId),
     /// The caller has another number of shards than group 0 has told this node so far.
     #[error("node {node} has {known} shards in this cluster, the caller has {theirs}")]
     ShardCount {
@@ -155,6 +160,7 @@ impl Refusal {
             Refusal::NotUnderstood(_) => 13,
             Refusal::Removed(_) => 14,
             Refusal::Doubled(_) => 15,
+            Refusal::Copy(_) => 16,
         }
     }
 
@@ -255,9 +261,13 @@ fn judge_known(directory: &Directory, ours: &Identity, theirs: &Identity) -> Res
         return Err(Refusal::Removed(node));
     }
     let Some(known) = directory.node(node) else {
-        // It may be about to join, or was added since: a member knows at least the version that it came in with. One
-        // that knows less than this node and is not listed was a member.
-        let was_member = theirs.cluster_id.is_formed() && theirs.directory_version <= directory.version;
+        // It may be about to join, or was added since: a member knows at least the version that it came in
+        // with. One that knows less than this node and is not listed was a member. If this node knows of no
+        // removal, it is itself an older copy that has gone its own way, and must not end the membership of
+        // others.
+        let was_member = theirs.cluster_id.is_formed()
+            && theirs.directory_version <= directory.version
+            && !directory.removed.is_empty();
         return if was_member { Err(Refusal::Removed(node)) } else { Ok(()) };
     };
     if known.incarnation != theirs.incarnation {

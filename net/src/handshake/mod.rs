@@ -34,6 +34,9 @@ pub enum Kind {
     Raft,
     /// One snapshot; the sender calls.
     Snapshot,
+    /// As `Raft`, from a node that runs on a copy of its data directory. Only another copy takes such a call: the
+    /// original may still run.
+    RaftOfCopy,
 }
 
 /// Who one end of a connection is.
@@ -113,6 +116,11 @@ impl Refused {
     /// Whether a node of its own cluster tells `ours` that another process has its identity.
     pub fn finds_doubled(&self, ours: &Identity) -> bool {
         self.code == Refusal::Doubled(ours.node).code() && self.cluster_id == ours.cluster_id
+    }
+
+    /// Whether a node of its own cluster takes no call from `ours`, because that runs on a copy.
+    pub fn finds_copy(&self, ours: &Identity) -> bool {
+        self.code == Refusal::Copy(ours.node).code() && self.cluster_id == ours.cluster_id
     }
 
     /// Whether the cluster knows `ours` with another disk.

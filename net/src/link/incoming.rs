@@ -8,7 +8,7 @@ use runtime::{BufferMut, Part};
 use super::{Local, Settings};
 use crate::frame::FrameReader;
 use crate::handshake::{
-    HANDSHAKE_BYTES_MAX, HandshakeError, HandshakeFault, Hello, JoinRequest, Message, Refusal, Refused, judge,
+    HANDSHAKE_BYTES_MAX, HandshakeError, HandshakeFault, Hello, JoinRequest, Message, Refusal, Refused,
 };
 
 /// Waits for the greeting of an accepted connection and judges it.
@@ -114,7 +114,7 @@ impl<S: Copy + Eq + Debug> Incoming<S> {
             }
             Ok(Some((Message::Hello(hello), bytes))) => {
                 self.reader.consume(bytes);
-                match judge(&local.identity, local.newest_version, &local.directory, &hello) {
+                match local.judge(&hello) {
                     Ok(()) => {
                         let reader = std::mem::take(&mut self.reader);
                         let greeted = Greeted { socket: self.socket, hello, reader };

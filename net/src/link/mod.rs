@@ -32,7 +32,9 @@ pub use peer::{Contest, Link};
 
 use crate::forming::Forming;
 use crate::frame::{Frame, FrameError};
-use crate::handshake::{Directory, HandshakeError, Hello, Identity, Kind, Message, Refused, Welcome};
+use crate::handshake::{
+    Directory, HandshakeError, Hello, Identity, Kind, Message, Refusal, Refused, Welcome, judge,
+};
 
 /// What a link needs to know of its own end whenever it greets; the engine keeps one per shard, up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,9 +45,20 @@ pub struct Local {
     pub newest_version: u16,
     /// What it knows of others.
     pub directory: Directory,
+    /// It runs on a copy of its data directory, and has no proof yet that it takes the place of the original.
+    pub is_copy: bool,
 }
 
 impl Local {
+    /// Whether this end talks to a caller.
+    fn judge(&self, hello: &Hello) -> Result<(), Refusal> {
+        judge(&self.identity, self.newest_version, &self.directory, hello)?;
+        match hello.kind {
+            Kind::RaftOfCopy if !self.is_copy => Err(Refusal::Copy(hello.caller.node)),
+            Kind::Raft | Kind::Snapshot | Kind::RaftOfCopy => Ok(()),
+        }
+    }
+
     /// The answer to a welcome caller, in the version that it speaks.
     fn welcome(&self, hello: &Hello) -> Message {
         let format_version = hello.caller.format_version;

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use super::world::World;
 
+/// The file in which a node notes when another of its files was made.
+const PROVENANCE: &str = "provenance";
+
 /// All that a stopped node had, by the paths within its directory.
 #[derive(Clone)]
 pub struct Image {
@@ -55,8 +58,28 @@ impl World {
         image
     }
 
-    /// Kills a machine's node, and gives it this disk. For the checks that is a new life, which has made no promises.
+    /// Kills a machine's node, and gives it this disk as a snapshot of its volume, which its files do not
+    /// betray.
     pub fn put_image(&mut self, machine: usize, image: &Image) {
+        let mut image = image.clone();
+        image.small.remove(Path::new(PROVENANCE));
+        self.put_files(machine, &image);
+    }
+
+    /// Kills a machine's node, and gives it a copy of these files.
+    pub fn put_copy(&mut self, machine: usize, image: &Image) {
+        let mut image = image.clone();
+        // A simulation is so quick that the file system may give the copy the birth time of the original.
+        let note =
+            image.small.get_mut(Path::new(PROVENANCE)).and_then(Option::as_mut).expect("a node has run here");
+        if let Some(space) = note.iter().position(|byte| *byte == b' ') {
+            note.splice(space.., *b" 0\n");
+        }
+        self.put_files(machine, &image);
+    }
+
+    /// For the checks this begins a new life, which has made no promises.
+    fn put_files(&mut self, machine: usize, image: &Image) {
         self.kill(machine);
         self.replace_disk(machine);
         let here = &mut self.machines[machine];

@@ -211,6 +211,124 @@ pub fn the_scrub_finds_rot_in_sorted_files(mut random: Rng, trace: Trace) {
     end_recovered(script, 1);
 }
 
+/// A copy of an older directory is put back, and no running node remembers what came after it.
+pub fn an_older_copy_does_not_vote(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace, 0);
+    let older = script.world.take_image(1);
+    script.restart(1);
+    script.kill(2);
+    script.put(0, "k", "new");
+    script.kill(0);
+    script.world.put_copy(1, &older);
+    // The second start still knows that it runs on a copy.
+    [1, 1, 2].into_iter().for_each(|machine| script.restart(machine));
+    claim_no_old_value(&mut script, 2);
+    script.restart(0);
+    end_recovered(script, 1);
+}
+
+/// A volume goes back to before a restart of its node. A peer that has heard that start tells it so, after a
+/// restart of its own.
+pub fn an_older_volume_does_not_vote(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace, 0);
+    let older = script.world.take_image(1);
+    script.restart(1);
+    script.put(1, "between", "1");
+    script.pass(3_000_000);
+    script.kill(2);
+    script.put(0, "k", "new");
+    script.kill(0);
+    script.world.put_image(1, &older);
+    [1, 2].into_iter().for_each(|machine| script.restart(machine));
+    claim_no_old_value(&mut script, 2);
+    script.restart(1);
+    claim_no_old_value(&mut script, 2);
+    script.restart(0);
+    end_recovered(script, 1);
+}
+
+/// All directories are copied, and only one copy has the last write. The cluster waits for that one, and
+/// keeps the write.
+pub fn a_copied_cluster_starts_once_all_have_met(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace, 0);
+    let newest = random.usize(..3);
+    let others = [(newest + 1) % 3, (newest + 2) % 3];
+    let older = others.map(|machine| {
+        let image = script.world.take_image(machine);
+        script.restart(machine);
+        image
+    });
+    script.put(newest, "k", "new");
+    script.wait_holds(newest, "k", Some("new"));
+    let whole = script.world.take_image(newest);
+    script.world.put_copy(newest, &whole);
+    others.iter().zip(&older).for_each(|(machine, image)| script.world.put_copy(*machine, image));
+    others.into_iter().for_each(|machine| script.restart(machine));
+    claim_no_old_value(&mut script, others[0]);
+    script.restart(newest);
+    script.wait_holds(others[1], "k", Some("new"));
+    end_recovered(script, others[0]);
+}
+
+/// A copy starts at another address while its node is paused. It ends, takes no write, and the node stays the
+/// member.
+pub fn a_copy_displaces_no_paused_node(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace, 1);
+    let (real, copy) = (random.usize(..3), 3);
+    let image = script.world.take_image(real);
+    script.restart(real);
+    script.put(real, "k", "new");
+    script.pause(real, 8_000_000);
+    script.pass(2_000_000);
+    script.world.put_copy(copy, &image);
+    script.world.start(copy);
+    script.pass(4_000_000);
+    script.send_aside(copy, "FLUSHALL");
+    script
+        .wait("the end of the copy", |script| matches!(script.world.machines[copy].process, Process::Ended));
+    expect(&mut script, real, "GET k", &bulk("new"));
+    script.world.replace_disk(copy);
+    (script.world.machines[copy].node, script.world.machines[copy].starts) = (4, 0);
+    script.end();
+}
+
+/// A single node grows to three. It then starts with an empty disk, or with a copy from before the growth,
+/// and serves no client.
+pub fn a_founder_that_forgot_its_peers_serves_nobody(mut random: Rng, trace: Trace) {
+    let mut script = Script::begin(random.fork(), trace, 1, |profile| {
+        (profile.links.lost_per_mille, profile.spares) = (0, 2)
+    });
+    script.put(0, "k", "old");
+    let single = script.world.take_image(0);
+    script.restart(0);
+    [1, 2].into_iter().for_each(|machine| script.add(machine));
+    script.put(0, "k", "new");
+    script.pass(5_000_000);
+    let whole = script.world.take_image(0);
+    script.put(1, "between", "1");
+    for is_empty in [true, false] {
+        script.kill(0);
+        if is_empty {
+            script.world.replace_disk(0)
+        } else {
+            script.world.put_copy(0, &single)
+        }
+        for _ in 0..2 {
+            script.pass(random.u64(..3_000_000));
+            script.restart(0);
+            let first = script.ask_at_once(0, "GET k");
+            script.claim(
+                first.as_ref().is_none_or(|reply| reply.error_code().is_some()),
+                &format!("a read gives {first:?}"),
+            );
+            claim_no_old_value(&mut script, 0);
+        }
+    }
+    script.world.put_copy(0, &whole);
+    script.restart(0);
+    end_recovered(script, 0);
+}
+
 /// A copy of a running node ends, and takes no write.
 pub fn a_copy_displaces_no_running_node(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace, 1);

@@ -1,6 +1,7 @@
 //! The tools that look at a running cluster and change its members, its groups, its password or its level.
 
 pub(crate) mod balance;
+pub(crate) mod confirm_copy;
 pub(crate) mod cores;
 pub(crate) mod group;
 mod hindrances;

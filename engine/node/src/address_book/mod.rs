@@ -47,8 +47,9 @@ struct Book {
 struct Known {
     /// The address that this node's operator lists.
     listed: Option<Address>,
-    /// The addresses that the node announced, and the address that it formed the cluster or was added with.
-    told: Vec<Address>,
+    /// The address that the node last announced, or else the one that it formed the cluster or was added
+    /// with.
+    told: Option<Address>,
     /// The address that the member of `--join` has for it.
     hinted: Option<Address>,
     /// The address at which the node last answered.
@@ -137,12 +138,12 @@ impl AddressBook {
         self.answered.notify_all();
     }
 
-    /// Records the addresses that a member announced or that the cluster has for the member, newest first.
-    pub(crate) fn learn(&self, node: NodeId, told: Vec<Address>) {
+    /// Records the address that the cluster has for a member.
+    pub(crate) fn learn(&self, node: NodeId, told: &Address) {
         let mut book = self.book();
         let known = book.nodes.entry(node).or_default();
-        if known.told != told {
-            known.told = told;
+        if known.told.as_ref() != Some(told) {
+            known.told = Some(told.clone());
             book.meet_hosts();
         }
     }
@@ -176,6 +177,14 @@ impl AddressBook {
         let at = attempt.checked_rem(candidates.len() as u64)?;
         let base = candidates[usize::try_from(at).expect("less than their number")];
         Some(SocketAddr::new(base.ip(), base.port().checked_add(peer.shard)?))
+    }
+
+    /// Whether the operator lists a node, and at another address than `at`.
+    pub(crate) fn lists_elsewhere(&self, peer: PeerShard, at: SocketAddr) -> bool {
+        let book = self.book();
+        book.nodes.get(&peer.node).and_then(|known| known.listed.as_ref()).is_some_and(|listed| {
+            listed.port().checked_add(peer.shard) != Some(at.port()) || !book.ips(listed).contains(&at.ip())
+        })
     }
 
     /// Records that a shard proved its identity at `at`. Later dials of its node try that address first.

@@ -32,7 +32,8 @@ pub enum Fatal {
     /// again with an empty directory.
     #[error("{0}")]
     NoMember(String),
-    /// Another process runs with this node's identity, and is connected to the cluster.
+    /// Another process runs with this node's identity, and is connected to the cluster. Or this process runs
+    /// on a copy of the data directory, at an address that no operator has confirmed.
     #[error("a peer refuses this process: {0}")]
     Doubled(String),
     /// This new node guessed the cluster's number of groups wrongly. The next start uses the right number.

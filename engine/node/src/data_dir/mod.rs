@@ -4,6 +4,9 @@
 //! DIR/node.toml                    the node's identity; written last when the directory is created
 //! DIR/LOCK                         locked while a process works here; holds its pid
 //! DIR/boot                         number of the newest start
+//! DIR/provenance                   when the file `boot` was made, or that the directory is a copy
+//! DIR/confirmed-N                  only in a copy that an operator has confirmed
+//! DIR/claimed                      only while a node without peers is called as a member by others
 //! DIR/cluster                      the forming record, once formed
 //! DIR/removed                      only if the cluster has removed the node: why no start uses the directory again
 //! DIR/lease                        there while leases may be promised (lease_reads)
@@ -11,6 +14,7 @@
 //! DIR/held                         entries that groups have stopped at, or step over (members::skips)
 //! DIR/restored                     only if it is made from a backup: whether that has ended
 //! DIR/peers                        whether other nodes have the data, once that has changed
+//! DIR/seen                         the newest start of each peer
 //! DIR/groups                       the table of groups, from the first split or merge on
 //! DIR/shards-N                     only while the node changes to N shards: the new ones
 //! DIR/resharded                    the boot number before the last such change
@@ -19,6 +23,7 @@
 //! DIR/shard-000/snapshots          the shard's snapshot files
 //! ```
 
+mod claimed;
 mod durable;
 mod error;
 #[cfg(feature = "fuzzing")]
@@ -30,9 +35,11 @@ pub(crate) mod log_end;
 mod machine;
 mod opening;
 mod peers;
+mod provenance;
 mod record;
 mod resharding;
 mod restoring;
+mod seen;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -44,6 +51,8 @@ pub(crate) use opening::read_passwords;
 pub use opening::{DataDir, GROUPS_MAX, GROUPS_MIN, NODES_MAX, Random, SHARDS_MAX, Wanted};
 pub use opening::{check_files, is_new, shards_of, system_random};
 pub use peers::has_peers;
+pub(crate) use provenance::Provenance;
+pub use provenance::confirm_copy;
 pub use record::RECORD_BYTES_MAX;
 pub(crate) use resharding::{change_shards, is_half_changed, resharded_after};
 pub(crate) use restoring::Restoring;

@@ -1,5 +1,6 @@
 //! Opening a data directory: all checks first, then the lock, then the first write.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -16,11 +17,14 @@ use super::identity::{self, ClusterId, Identity, Incarnation};
 use super::lease::LEASE_FILE_NAME;
 use super::machine::{self, MachineId};
 use super::peers;
+use super::provenance;
 use super::record;
 use super::restoring::{self, Restoring};
+use super::seen;
 use super::table;
 use crate::app::{SharedSetup, Valid};
 use crate::base::level::Level;
+use crate::base::wire::Process;
 use crate::members::{GroupEntry, Table};
 
 /// The most nodes of a cluster: every group has a replica on every node.
@@ -73,6 +77,10 @@ pub struct DataDir {
     /// A version of the members, and whether other nodes have the data in that version.
     pub(super) peers: Option<(u64, bool)>,
     pub(super) table: Option<Table>,
+    /// The newest start of each peer.
+    pub(super) seen: BTreeMap<NodeId, Process>,
+    /// In a copy: the number of shards that have not recovered yet. Else 0.
+    pub(super) copied_shards: u32,
     /// A version of the members, and its encoded setup.
     passwords: (u64, Vec<u8>),
     _lock: DirLock,
@@ -112,6 +120,8 @@ impl DataDir {
             held: held::read(dir)?,
             peers: peers::read(dir)?,
             table: table::read_table(dir)?,
+            seen: seen::read(dir),
+            copied_shards: 0,
             passwords: read_passwords(dir)?,
             _lock: lock,
         };
@@ -121,8 +131,10 @@ impl DataDir {
         if opened.identity.cluster.is_none() {
             create_shards(dir, opened.identity.shards)?;
         }
+        opened.examine_provenance()?;
         opened.boot += 1;
         record::write_boot(dir, opened.boot)?;
+        opened.store_provenance()?;
         Ok(opened)
     }
 
@@ -161,6 +173,8 @@ impl DataDir {
             held,
             peers: None,
             table: None,
+            seen: BTreeMap::new(),
+            copied_shards: 0,
             passwords,
             _lock: lock,
         })
@@ -467,14 +481,17 @@ fn check_unborn(dir: &Path) -> Result<(), DataDirError> {
         match small {
             LOCK_FILE_NAME
             | record::BOOT_FILE_NAME
+            | provenance::FILE_NAME
             | TOLERATED
             | identity::FILE_NAME
             | restoring::FILE_NAME => continue,
             record::RECORD_FILE_NAME
+            | super::claimed::FILE_NAME
             | LEASE_FILE_NAME
             | machine::FILE_NAME
             | held::FILE_NAME
             | peers::FILE_NAME
+            | seen::FILE_NAME
             | table::FILE_NAME => {
                 return Err(lost(dir.join(&name)));
             }

@@ -364,3 +364,35 @@ fn a_promise_of_leases_outlives_starts_until_it_is_forgotten() {
     drop(opened);
     assert!(!DataDir::open(dir.path(), later()).unwrap().has_promised_leases());
 }
+
+#[test]
+fn a_copy_is_noticed_until_all_shards_have_recovered_and_a_renamed_directory_is_none() {
+    let above = tempfile::tempdir().unwrap();
+    let (original, _) = formed();
+    let shell = |line: &str| {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-ec", line]).arg(original.path()).current_dir(above.path());
+        assert!(command.status().unwrap().success(), "{line}");
+    };
+    let open = |name: &str| DataDir::open(&above.path().join(name), later()).unwrap();
+    shell("mv $0 renamed; chmod -R g+r renamed; touch renamed/*");
+    assert_eq!(open("renamed").provenance(), Provenance::Original);
+    assert!(!confirm_copy(&above.path().join("renamed")).unwrap());
+
+    // File systems take birth times from a coarse clock.
+    shell("until touch tick && [ tick -nt renamed/provenance ]; do :; done; cp -a renamed copy");
+    open("copy").note_recovered_shard().unwrap();
+    assert_eq!(open("copy").provenance(), Provenance::Copy, "one of two shards is not enough");
+    assert!(confirm_copy(&above.path().join("copy")).unwrap());
+    shell("until touch tick && [ tick -nt copy ]; do :; done; cp -a copy second");
+    assert_eq!(open("second").provenance(), Provenance::Copy, "a confirmation is not copied");
+    let mut copy = open("copy");
+    assert_eq!(copy.provenance(), Provenance::ConfirmedCopy);
+    (0..2).for_each(|_| copy.note_recovered_shard().unwrap());
+    drop(copy);
+    assert_eq!(open("copy").provenance(), Provenance::Original);
+
+    // A release that knows no provenance has started in between.
+    record::write_boot(&above.path().join("copy"), 99).unwrap();
+    assert_eq!(open("copy").provenance(), Provenance::Original);
+}

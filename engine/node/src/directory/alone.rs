@@ -18,7 +18,7 @@ pub enum Contact {
     /// The node belongs to no cluster yet.
     #[default]
     Unformed,
-    /// It has had no contact for three seconds.
+    /// It has had no contact for three seconds, or it is [claimed](super::claim).
     Alone,
     /// It has had no contact for a shorter time.
     Lost,
@@ -53,7 +53,7 @@ impl Streak {
 impl Directory {
     /// This node's contact with its cluster.
     pub fn contact(&self) -> Contact {
-        self.streak.contact()
+        if self.is_claimed() { Contact::Alone } else { self.streak.contact() }
     }
 
     /// Whether this node has reached no quorum for three seconds.

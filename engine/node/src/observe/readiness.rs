@@ -18,6 +18,8 @@ pub(super) fn unready(directory: &Directory, now: Time) -> Option<String> {
     let (leaderless, all) = missing.leaderless;
     if directory.is_dead() {
         Some("the engine has ended".to_owned())
+    } else if let Some(claim) = directory.claim() {
+        Some(claim)
     } else if !missing.is_formed
         || serving(directory, now).all(|group| group == GroupId(0))
         || serving(directory, now).any(|group| directory.groups.lacks_leader(now, group))

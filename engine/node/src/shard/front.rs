@@ -187,9 +187,10 @@ impl Host<'_> {
     /// Whether this node closes its clients' connections when it cannot serve them, or refuses their commands.
     pub fn closes_connections(&self) -> bool {
         let options = &self.turn.settings.options;
-        options.close_connections.unwrap_or_else(|| {
-            options.redirect == Redirect::Proxy && (self.is_new_cluster() || self.has_lost_disk())
-        })
+        self.turn.directory.is_claimed()
+            || options.close_connections.unwrap_or_else(|| {
+                options.redirect == Redirect::Proxy && (self.is_new_cluster() || self.has_lost_disk())
+            })
     }
 
     /// Whether the commands of a connection keep their order across groups.

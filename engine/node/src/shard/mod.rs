@@ -279,7 +279,7 @@ impl<D: Disk> Shard<D> {
     fn receive(&mut self, inputs: &mut Vec<Input>) -> bool {
         let now = self.turn.now;
 
-        let admits_clients = !self.cluster.awaits_level(&self.turn) && !self.fetches_setup;
+        let admits_clients = !self.cluster.holds_clients(&self.turn) && !self.fetches_setup;
 
         if admits_clients && !self.deferred.is_empty() {
             inputs.splice(..0, std::mem::take(&mut self.deferred));
@@ -483,6 +483,11 @@ impl<D: Disk> Shard<D> {
                 let reply_to = ReplyTo::Handle { call: self.calls.open(completer, 0) };
                 self.ask_front(&bytes, reply_to);
             }
+            ShardMessage::Call(Call { group, completer, .. })
+                if turn.directory.is_claimed() && group.0 != 0 =>
+            {
+                completer.complete((Outcome::Refused, Vec::new()));
+            }
             ShardMessage::Call(call) => requests.single.extend(self.calls.take(call)),
             ShardMessage::Answers(parcel) => parcel.unpack(|ticket, outcome, bytes| {
                 turn.answers.push_bytes(ReplyTo::Client(ticket), outcome, bytes)
@@ -635,8 +640,8 @@ impl<D: Disk> Shard<D> {
     /// The decisions that are made ten times a second: checkpoints, leaders, members, eviction, expiry.
     fn review(&mut self) {
         let Shard { turn, log, peers, groups, store, cluster, .. } = self;
+        cluster.review_trust(turn, peers, groups);
         if turn.shard == 0 {
-            turn.directory.review_claim(turn.now);
             cluster.examine(turn, peers);
         }
         turn.workers.review(turn.shard, &turn.directory);

@@ -146,6 +146,9 @@ impl<D: Disk> Shard<D> {
             Note::Echo(echo) => self.peers.handle_echo(self.turn.now, link, echo),
             Note::WantsSetup => self.peers.send_setup(&self.turn, link),
             Note::Process(process) => {
+                if self.turn.shard == 0 && self.can_store_vote() {
+                    self.turn.settings.data_dir.note_seen(self.peers.peer(link).node, process);
+                }
                 if self.peers.handle_process(link, process) {
                     self.peer_is_lost(link);
                 }
@@ -158,7 +161,12 @@ impl<D: Disk> Shard<D> {
                     self.turn.settings.resharded_after,
                 ) {
                     tracing::error!(shard = self.turn.shard, peer = %self.peers.peer(link).node, "this data directory is an older copy: it lacks writes that this node has acknowledged. Its replicas do not vote until they have recovered from their peers");
-                    self.groups.roll_back(&mut self.turn, &mut self.log);
+                    // Without a batch the proof comes from the peer's disk, which may be a later snapshot of a cluster
+                    // that has gone back whole.
+                    match durable {
+                        0 => self.groups.become_copy(&mut self.turn, &mut self.log),
+                        _ => self.groups.roll_back(&mut self.turn, &mut self.log),
+                    }
                 }
             }
         }

@@ -8,7 +8,8 @@ use raft::{EntryId, GroupId, NodeId};
 
 use crate::app::Valid;
 use crate::base::level::Level;
-use crate::data_dir::{ClusterId, DataDir, DataDirError, MachineId};
+use crate::base::wire::Process;
+use crate::data_dir::{ClusterId, DataDir, DataDirError, MachineId, Provenance};
 use crate::directory::Directory;
 use crate::members::Table;
 use crate::options::Options;
@@ -160,6 +161,41 @@ impl SharedDataDir {
     /// Stores that for the next start, as `version` of the members has it.
     pub(crate) fn store_peers(&self, version: u64, has_peers: bool) -> Result<(), DataDirError> {
         self.with(|dir| dir.store_peers(version, has_peers))
+    }
+
+    /// Whether the directory is a copy. An operator may confirm it while the node runs.
+    pub(crate) fn provenance(&self) -> Provenance {
+        self.with(|dir| dir.provenance())
+    }
+
+    /// Notes that a peer has shown one more shard to be a copy.
+    pub(crate) fn note_copied_shard(&self) -> Result<(), DataDirError> {
+        self.with(DataDir::note_copied_shard)
+    }
+
+    /// The newest start of a peer that this node has heard, also before its own start.
+    pub(crate) fn seen(&self, node: NodeId) -> Option<Process> {
+        self.with(|dir| dir.seen(node))
+    }
+
+    /// Notes the start of a peer that this node hears now, without a sync.
+    pub(crate) fn note_seen(&self, node: NodeId, process: Process) {
+        if let Err(error) = self.with(|dir| dir.store_seen(node, process)) {
+            tracing::debug!(%node, %error, "cannot note the start of a peer");
+        }
+    }
+
+    /// Notes that one more shard of a copy has recovered. After the last, the directory counts as the
+    /// original.
+    pub(crate) fn note_recovered_shard(&self) {
+        if let Err(error) = self.with(DataDir::note_recovered_shard) {
+            tracing::warn!(%error, "the next start takes the data directory for a copy again");
+        }
+    }
+
+    /// Stores whether others take this node, which has no peers, for their member.
+    pub(crate) fn store_claimed(&self, is_claimed: bool) -> Result<(), DataDirError> {
+        self.with(|dir| dir.store_claimed(is_claimed))
     }
 
     /// Stores the table of groups for the next start, if it has other groups.

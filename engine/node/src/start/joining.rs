@@ -17,6 +17,7 @@ use crate::base::error::StartError;
 use crate::base::level::Level;
 use crate::data_dir::{Identity, Restoring, has_peers};
 use crate::directory::Directory;
+use crate::directory::claim::Claimant;
 use crate::members::Verdict;
 use crate::options::Options;
 use crate::tls::AskError;
@@ -297,7 +298,7 @@ pub(super) fn follow(options: &Options, credentials: Credentials, directory: &Ar
                 asker.ask().into_iter().for_each(|answer| directory.address_book.hint(answer.others))
             }
             Ok(theirs) if theirs.is_formed() => {
-                directory.note_claim(crate::base::clock::now(), other_cluster(&member, theirs))
+                directory.note_claim(Claimant::Joined(other_cluster(&member, theirs)))
             }
             _ => {}
         }

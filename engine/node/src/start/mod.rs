@@ -20,7 +20,8 @@ use crate::base::address::Address as Endpoint;
 use crate::base::error::StartError;
 use crate::base::placement::Placement;
 use crate::data_dir::log_end::LogEndFile;
-use crate::data_dir::{DataDir, Identity, MachineId, Random, Wanted, past_of};
+use crate::data_dir::{DataDir, Identity, MachineId, Provenance, Random, Wanted, past_of};
+use crate::directory::claim::Trust;
 use crate::directory::{Directory, MachineFacts, NodeFacts};
 use crate::shard::front::Fronts;
 use crate::shard::groups::Machines;
@@ -74,6 +75,7 @@ impl Prepared {
         );
         directory.tls.0 = credentials.tls.clone();
         let directory = Arc::new(directory);
+        directory.set_trust(first_trust(config, &data_dir, peer));
         directory.raise_level(identity.level);
         directory.nodes.learn(own_facts(config, &identity, &own, shards)?);
         let data_dir = Arc::new(SharedDataDir::new(data_dir));
@@ -100,6 +102,23 @@ impl Prepared {
         let (directory, data_dir) = (Arc::clone(&self.directory), Arc::clone(&self.data_dir));
         let settings = config.shard_settings(shard, &self.identity, directory, data_dir, randomness);
         ShardSettings { tls: self.tls.clone(), ..settings }
+    }
+}
+
+/// The trust that a node starts with. A sole founder may have lost its disk, and the copy of a single node may be older than its
+/// peers. If other hosts can reach such a node at `peer`, it first waits for their calls.
+fn first_trust(config: &Config, data_dir: &DataDir, peer: SocketAddr) -> Trust {
+    let is_in_doubt = match data_dir.identity().cluster {
+        None => config.options.cluster.len() == 1,
+        Some(_) if data_dir.has_peers() => false,
+        Some(_) if data_dir.is_claimed() => return Trust::Claimed,
+        Some(_) => data_dir.provenance() == Provenance::Copy,
+    };
+    let is_reachable = !config.is_solitary && !peer.ip().is_loopback();
+    if is_in_doubt && is_reachable && !runtime::mutant!("founder.waits_for_nobody") {
+        Trust::OnProbation
+    } else {
+        Trust::Full
     }
 }
 
@@ -163,6 +182,13 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
     config.machine.check(&config.options.data).map_err(unusable)?;
     stored_machine(config)?;
     let mut data_dir = DataDir::open_with(&config.options.data, wanted, random).map_err(unusable)?;
+    if data_dir.provenance() != Provenance::Original && data_dir.has_peers() {
+        tracing::warn!(
+            "this data directory is a copy: the node votes once it has caught up with a leader, or has met all other voters. \
+             At a new address, or if some of them are gone, it needs `ringraft confirm-copy --data {}`",
+            config.options.data.display()
+        );
+    }
     keep_lease_promise(&mut data_dir, config.options.lease_reads).map_err(unusable)?;
     Ok(data_dir)
 }

@@ -17,6 +17,7 @@ use crate::base::fatal::Fatal;
 use crate::base::health::Monitor;
 use crate::data_dir::system_random;
 use crate::directory::Directory;
+use crate::directory::claim::Trust;
 use crate::directory::metering::Metering;
 use crate::observe::http::Pages;
 use crate::shard::driver::{ShardStart, run};
@@ -119,6 +120,7 @@ impl Running {
             tracing::warn!(%error, "the data directory does not say whose it is before the next start");
         }
         connect_shards(&mailboxes);
+        await_probation(&prepared.directory);
         Ok(Running {
             mailboxes,
             threads,
@@ -190,6 +192,13 @@ impl Drop for Running {
         if let Err(fatal) = self.stop() {
             tracing::error!(%fatal, "the engine did not stop cleanly");
         }
+    }
+}
+
+/// Waits while the node is on probation, so that a program's first calls do not run out of time.
+fn await_probation(directory: &Directory) {
+    while directory.trust() == Trust::OnProbation && !directory.is_dead() {
+        std::thread::park_timeout(Duration::from_millis(10));
     }
 }
 

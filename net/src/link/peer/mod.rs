@@ -174,7 +174,10 @@ impl<S: Copy + Eq + Debug> Link<S> {
         }
         let format_version = local.identity.format_version.max(self.version);
         let hello = Hello {
-            kind: self.settings.kind,
+            kind: match self.settings.kind {
+                Kind::Raft if local.is_copy => Kind::RaftOfCopy,
+                kind => kind,
+            },
             caller: Identity { format_version, ..local.identity.clone() },
             wanted: self.peer.node,
             wanted_shard: self.peer.shard,

@@ -30,7 +30,7 @@ pub(super) fn local(node: u16) -> Local {
     };
     let nodes = vec![known(1), known(2)];
     let directory = Directory { version: 0, nodes, removed: Vec::new() };
-    Local { identity, newest_version: FORMAT_VERSION_NEWEST, directory }
+    Local { identity, newest_version: FORMAT_VERSION_NEWEST, directory, is_copy: false }
 }
 
 pub(super) struct End {

@@ -41,8 +41,12 @@ pub fn link(data: &[u8]) {
     if repaired {
         repair(&mut stream);
     }
-    let local =
-        Local { identity: identity(2, formed), newest_version: FORMAT_VERSION_NEWEST, directory: members() };
+    let local = Local {
+        is_copy: false,
+        identity: identity(2, formed),
+        newest_version: FORMAT_VERSION_NEWEST,
+        directory: members(),
+    };
     let mut end = End { now: Time(1_000_000), local, rest: &stream, sizes };
     if calls { call(&mut end) } else { be_called(&mut end) }
 }

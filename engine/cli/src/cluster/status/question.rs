@@ -52,7 +52,7 @@ impl Question {
             _ if report
                 .behind
                 .as_ref()
-                .is_some_and(|words| words.starts_with(node::directory::claim::BY_ACCIDENT)) =>
+                .is_some_and(|words| words.starts_with(node::directory::claim::SERVES_NO_CLIENT)) =>
             {
                 no(report.behind.clone())
             }

@@ -21,20 +21,20 @@ pub(super) struct MemberList {
     roster: Roster,
     /// Nodes that were added and have not been met. Shard 0 dials them.
     awaited: Vec<NodeId>,
-    /// The addresses of each node, the newest first.
-    addresses: Vec<(NodeId, Vec<Address>)>,
+    /// The newest address of each node.
+    addresses: Vec<(NodeId, Address)>,
 }
 
 impl MemberList {
     pub(super) fn of_cluster(cluster: &Cluster) -> MemberList {
-        let addresses = cluster.roster.members.iter().map(|member| (member.node, vec![member.peer.clone()]));
+        let addresses = cluster.roster.members.iter().map(|member| (member.node, member.peer.clone()));
         MemberList { roster: cluster.roster.clone(), awaited: Vec::new(), addresses: addresses.collect() }
     }
 
     pub(super) fn of_members(members: &Members, roster: Roster) -> MemberList {
         let awaited = members.nodes.iter().filter(|node| !node.is_identified()).map(|node| node.node);
-        let addresses =
-            members.nodes.iter().map(|node| (node.node, vec![members.peer_of(node), node.peer.clone()]));
+        // A former address is not dialed: after a move by a copy, the original may run there.
+        let addresses = members.nodes.iter().map(|node| (node.node, members.peer_of(node)));
         MemberList { roster, awaited: awaited.collect(), addresses: addresses.collect() }
     }
 
@@ -57,7 +57,7 @@ impl MemberList {
         bootstrap.former.iter_mut().for_each(|former| former.update(roster.clone()));
         if turn.shard == 0 {
             let known = &turn.directory.address_book;
-            self.addresses.iter().for_each(|(node, addresses)| known.learn(*node, addresses.clone()));
+            self.addresses.iter().for_each(|(node, address)| known.learn(*node, address));
             known.keep_only(|node| self.addresses.iter().any(|(other, _)| *other == node));
         }
         for member in roster.members.iter().filter(|member| member.node != me) {

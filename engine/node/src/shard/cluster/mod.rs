@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `bootstrap.rs` | the bootstrap of a new cluster, driven by shard 0 |
+//! | `trust.rs` | whether a node without peers may serve, and whether a copy may stay |
 //! | `links.rs` | which links a version of the members calls for |
 //! | `reconfiguring.rs` | each leader brings its group's configuration in line with the members |
 //! | `levels.rs` | the feature level |
@@ -29,6 +30,7 @@ mod reconfiguring;
 mod reports;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +48,7 @@ use super::peers::Peers;
 use super::turn::Turn;
 use crate::base::level::Level;
 use crate::directory::Contact;
+use crate::directory::claim::Trust;
 use crate::members::{Command, Members};
 use bootstrap::Bootstrap;
 use level_wait::LevelWait;
@@ -70,16 +73,19 @@ pub(super) struct ClusterDriver {
     machines: machines::Comparison,
     reports: Reports,
     missing: MissingLog,
+    probation: trust::Probation,
     balancing: balancing::Balancing,
     pub(super) examiner: checkup::Examiner,
 }
 
 impl ClusterDriver {
     pub(super) fn new(turn: &Turn) -> ClusterDriver {
+        let probation = trust::Probation::new(turn);
         ClusterDriver {
             members: None,
             published: None,
-            level_wait: LevelWait::new(turn.now),
+            level_wait: LevelWait::new(probation.ends_at()),
+            probation,
             review_at: Time::NEVER,
             bootstrap: Bootstrap::default(),
             levels: Levels::new(turn.settings.prepared),
@@ -106,7 +112,7 @@ impl ClusterDriver {
     }
 
     /// Starts the groups if the cluster has formed in an earlier start. Shard 0 begins the bootstrap in any
-    /// case, because nodes that join ask it.
+    /// case, because nodes that join ask it. A sole founder begins it after its probation.
     pub(super) fn start<D: Disk>(
         &mut self,
         turn: &mut Turn,
@@ -115,7 +121,7 @@ impl ClusterDriver {
         groups: &mut Groups,
     ) {
         let cluster = turn.settings.data_dir.record().and_then(|bytes| Cluster::decode(&bytes).ok());
-        if turn.shard == 0 {
+        if turn.shard == 0 && (cluster.is_some() || turn.directory.trust() == Trust::Full) {
             self.bootstrap.begin(turn, peers, cluster.clone());
             self.form(turn, log, peers, groups);
         }
@@ -230,7 +236,7 @@ impl ClusterDriver {
 
     /// Whether the cluster is new and about to reach its feature level. Clients wait for that, since their
     /// commands may need it.
-    pub(super) fn awaits_level(&self, turn: &Turn) -> bool {
+    fn awaits_level(&self, turn: &Turn) -> bool {
         self.level_wait.holds(turn)
     }
 
@@ -305,6 +311,27 @@ impl ClusterDriver {
         let shards = known.iter().filter(|known| nodes.contains(&known.node)).map(|known| known.shard_count);
         let shards_min = shards.min().unwrap_or(1);
         (nodes, shards_min)
+    }
+
+    /// With each heartbeat: reviews whether this node is what its peers take it for.
+    pub(super) fn review_trust(&mut self, turn: &mut Turn, peers: &mut Peers, groups: &Groups) {
+        trust::review_copy(turn, peers, groups, self.current());
+        if turn.shard == 0 {
+            self.probation.review(turn, groups);
+            if self.bootstrap.former.is_none() && turn.directory.trust() == Trust::Full {
+                self.bootstrap.begin(turn, peers, None);
+            }
+        }
+    }
+
+    /// Whether the input of clients waits: for the cluster's level, or for the end of a probation.
+    #[inline]
+    pub(super) fn holds_clients(&self, turn: &Turn) -> bool {
+        match turn.directory.trust() {
+            Trust::Full => self.awaits_level(turn),
+            Trust::OnProbation => true,
+            Trust::Claimed => false,
+        }
     }
 
     /// On shard 0, with each heartbeat: reviews this node's fitness, and its contact with the cluster.

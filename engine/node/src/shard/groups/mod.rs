@@ -162,6 +162,8 @@ pub(crate) struct Groups {
     faults: u64,
     /// The replicas recover from a [rollback].
     is_rolled_back: bool,
+    /// A copy until the replicas have recovered.
+    provenance: crate::data_dir::Provenance,
     /// The last batch that marks groups without a replica as recovering.
     doubts_in: Option<BatchSeq>,
     /// A request is held because the log or a link had no room.
@@ -223,6 +225,7 @@ impl Groups {
             shares_due: Time(0),
             dataset: DatasetSum::default(),
             is_rolled_back: false,
+            provenance: settings.data_dir.provenance(),
             doubts_in: None,
             lacked_room: false,
             has_new_config: false,

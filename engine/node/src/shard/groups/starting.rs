@@ -162,6 +162,7 @@ impl Groups {
                 format!("group {group} lost what nobody else has: the start that found it said where");
             turn.fatal = Some(Fatal::Corruption { shard: self.shard, reason });
         }
+        self.doubt_copy(turn, &mut raft);
         if self.backlog.is_large() {
             raft.let_others_lead();
         }

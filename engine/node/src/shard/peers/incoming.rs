@@ -2,11 +2,12 @@
 
 use net::handshake::{Identity, Kind, Refusal};
 use net::link::{Contest, Incoming, IncomingOutput, PeerShard, Rejection};
-use raft::Time;
+use raft::{GroupId, Time};
 use runtime::{BufferMut, SocketId};
 
 use super::{LinkEvent, Peers};
 use crate::base::io::Action;
+use crate::directory::claim::Claimant;
 
 /// The most accepted connections that have not greeted yet: more than all shards of all peers need.
 /// Further ones are closed, and peers dial again.
@@ -74,7 +75,13 @@ impl Peers {
                         match contested {
                             Some((Contest::Unopposed, number, link)) => {
                                 done = true;
+                                // A member has found this process at the address of its node.
+                                let is_called = greeted.hello.kind == Kind::Raft
+                                    && greeted.hello.caller.cluster_id.is_formed();
                                 link.adopt(now, greeted, &self.local);
+                                if is_called {
+                                    self.replace_original();
+                                }
                                 events.push(LinkEvent::Read { link: number });
                             }
                             Some((Contest::Lost, ..)) => {
@@ -104,12 +111,7 @@ impl Peers {
                     && hello.caller.cluster_id.is_formed()
                     && hello.caller.cluster_id.0 != self.directory.nodes.cluster() =>
             {
-                let Identity { node, cluster_id, .. } = hello.caller;
-                let advice = "remove this node there, and start it with an empty directory and --join; or stop that caller";
-                self.directory.note_claim(
-                    now,
-                    format!("node {node} of cluster {cluster_id} calls it as a member: {advice}"),
-                );
+                self.directory.note_claim(Claimant::of(&hello.caller));
             }
             Rejection::Refused { refusal, .. } if !Refusal::is_news(refusal.code()) => {
                 return tracing::debug!("turned a caller on the peer port away: {refusal}");
@@ -143,6 +145,23 @@ impl Peers {
         if known.is_some() || (is_member && identity.cluster_id.is_formed()) {
             return known;
         }
+        if identity.cluster_id.is_formed() && self.is_lone() {
+            self.directory.note_claim(Claimant::of(identity));
+            return None;
+        }
         self.link_for_unknown(now, identity)
+    }
+
+    /// Whether this node is a cluster by itself, or about to found one. It has then added every member
+    /// itself. An unknown one shows that this node is not what it was, and its messages could harm that
+    /// member's groups.
+    fn is_lone(&self) -> bool {
+        let own = self.directory.node;
+        if !self.local.identity.cluster_id.is_formed() {
+            return self.directory.address_book.listed().len() == 1;
+        }
+        let members = self.directory.groups.members(GroupId(0));
+        members.config.voters.iter().chain(&members.config.outgoing).all(|voter| *voter == own)
+            && !self.data_dir.has_peers()
     }
 }

@@ -31,11 +31,12 @@ use net::link::{Greeted, Incoming, Link, Local, LogBudget, Lost, Output, PeerSha
 use raft::{GroupId, NodeId, Time};
 use runtime::{BufferMut, SocketId};
 
-use super::settings::ShardSettings;
+use super::settings::{ShardSettings, SharedDataDir};
 use super::turn::Turn;
 use crate::base::io::{Action, Dialer};
 use crate::base::level::{BUSY_ANSWERS, CHECKUPS, LONG_REPLIES, Level};
 use crate::base::wire::{Beat, Note, Topic};
+use crate::data_dir::Provenance;
 use crate::directory::Directory;
 use crate::request::{Encode, Outcome, RequestHead, Routing};
 use clocks::Clocks;
@@ -95,6 +96,9 @@ pub(crate) struct Peers {
     lost_process: Option<u64>,
     /// A peer has said that its cluster knows this node with another disk.
     pub(super) has_lost_disk: bool,
+    /// Since when a member has refused this shard's calls, because they come from a copy.
+    pub(super) refused_as_copy_since: Option<Time>,
+    data_dir: Arc<SharedDataDir>,
     /// The number of outboxes made since the start.
     outboxes: u64,
     /// The most bytes of answers that an outbox holds.
@@ -125,6 +129,9 @@ impl Peers {
                 identity,
                 newest_version: settings.supports.0,
                 directory: KnownMembers::default(),
+                is_copy: settings.data_dir.provenance() == Provenance::Copy
+                    && settings.data_dir.has_peers()
+                    && !runtime::mutant!("copy.calls_as_original"),
             },
             links: Vec::new(),
             incoming: Vec::new(),
@@ -144,6 +151,8 @@ impl Peers {
             seed: settings.seed,
             lost_process: None,
             has_lost_disk: false,
+            refused_as_copy_since: None,
+            data_dir: Arc::clone(&settings.data_dir),
             outboxes: 0,
             reply_bytes_max: crate::options::budget::unread_bytes_ceiling(
                 crate::options::budget::unread_bytes_max(
@@ -164,6 +173,11 @@ impl Peers {
     /// Greets as a member of this cluster from now on.
     pub(super) fn set_cluster(&mut self, cluster: ClusterId) {
         self.local.identity.cluster_id = cluster;
+    }
+
+    /// Calls as the original of this node from now on.
+    pub(super) fn replace_original(&mut self) {
+        (self.local.is_copy, self.refused_as_copy_since) = (false, None);
     }
 
     /// Greets with this version of the members from now on.
@@ -539,6 +553,14 @@ impl Peers {
     ) {
         let side = if by_us { "refusing the peer" } else { "the peer refuses us" };
         tracing::debug!(node = %self.peer(link).node, "{side}: {}", refused.reason);
+        let PeerLink { peer, dialing, .. } = self.links[link];
+        // A cluster that was copied to new addresses also tries its former ones, where the originals may run.
+        if self.local.is_copy
+            && refused.finds_copy(&self.local.identity)
+            && dialing.is_some_and(|at| !self.directory.address_book.lists_elsewhere(peer, at))
+        {
+            self.refused_as_copy_since.get_or_insert(now);
+        }
         if Refusal::is_news(refused.code) {
             self.note_failed_dial(link, now, format!("{side}: {}", refused.reason));
         }

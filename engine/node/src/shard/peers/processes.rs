@@ -1,8 +1,9 @@
 //! What peers remember of each other's processes, so that a node learns when its disk has gone back.
 //!
 //! A copy of a whole directory is sound by itself. But its boot number repeats, or its log ends before a batch that its frames have
-//! called durable. Peers keep this in memory only, so a cluster whose disks all go back together starts.
+//! called durable. Peers keep the batch in memory only, and store the start in their file `seen`.
 
+use raft::NodeId;
 use raftlog::BatchSeq;
 
 use super::Peers;
@@ -14,6 +15,12 @@ impl Peers {
         let identity = &self.local.identity;
         let disk = u32::try_from(identity.incarnation & u64::from(u32::MAX)).expect("the lower half");
         Process { id: self.seed, boot: identity.boot, disk, shards: identity.shard_count }
+    }
+
+    /// What the data directory remembers of a peer. It names no batch.
+    pub(super) fn heard_before_start(&self, node: NodeId) -> Option<Heard> {
+        let process = self.data_dir.seen(node).filter(|_| !runtime::mutant!("rollback.starts_not_stored"))?;
+        Some(Heard { process, durable: 0, before: None, is_connected: false })
     }
 
     /// Queues the first notes of a connection.

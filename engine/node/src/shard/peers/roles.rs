@@ -99,7 +99,7 @@ impl Peers {
             link: Some(Box::new(link)),
             outbox,
             notes: Vec::new(),
-            heard: None,
+            heard: self.heard_before_start(peer.node),
             round_trips: Default::default(),
             pending: Vec::new(),
             is_pending: Vec::new(),

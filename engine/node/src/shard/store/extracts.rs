@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft::{EntryId, GroupId, Index, Standing, Term, Time};
+use raft::{EntryId, GroupId, Index, Term, Time};
 use runtime::Disk;
 use snapshot::{Extract, ExtractTerms, Guard, HeldCheckpoint, Manifest};
 
@@ -173,7 +173,7 @@ fn unfounded_replica<D: Disk>(cx: &Context<'_, D>) -> Option<usize> {
     let group =
         table.unfounded().filter(|_| table.extractor == Some(cx.turn.node()) && !cx.turn.is_stopping)?;
     let number = cx.groups.number_of(group).filter(|_| cx.groups.is_founder(cx.turn, group))?;
-    (cx.groups[number].raft().standing() == Standing::Joining).then_some(number)
+    cx.groups[number].raft().may_found().then_some(number)
 }
 
 /// Has the source group take a checkpoint after its survey, and holds that.

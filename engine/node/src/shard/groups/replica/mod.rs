@@ -402,7 +402,7 @@ impl Replica {
             if has_led {
                 self.keep_entries(log);
             }
-            log.enter_term(self.group, self.raft.term(), self.raft.standing());
+            log.enter_term(self.group, self.raft.term(), self.raft.stored_standing());
             write_accepted(log, self.group, self.incarnation, accepted, entries);
         }
     }
