@@ -64,6 +64,12 @@ impl Raft {
         }
     }
 
+    /// See [`Raft::set_aside`].
+    #[must_use]
+    pub fn is_aside(&self) -> bool {
+        self.is_aside
+    }
+
     /// Whether a leader was heard so lately that no vote may go to anyone else. A leader hears
     /// itself; the leader of a group at rest lives until [`Raft::peer_lost`] says otherwise, or until it asks for votes
     /// itself: it stepped down or started anew, and of those at rest with it nobody else would ever ask.

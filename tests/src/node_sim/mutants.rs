@@ -630,6 +630,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("machine.starts_without_reader", updates::a_version_counts_once_it_is_raised),
     ("machine.not_compared", updates::an_old_program_joins),
     ("machine.difference_unnamed", updates::a_replica_differs),
+    ("machine.odd_replica_serves", updates::a_replica_differs),
     ("machine.gap_untold", locks::holders_never_overlap),
     ("growing.absence_checked_late", growing::writes_keep_their_order),
     ("growing.adopts_unfit_group", growing::a_spread_map_begins_to_grow),

@@ -14,6 +14,9 @@ const DELAY_MS: u64 = 1000;
 const HASHES_DUE: usize = 4096;
 /// Older hashes are dropped. A difference among them then shows at a later entry.
 const HASHES_MAX: usize = 1 << 17;
+/// A replica keeps its hash before the last multiple of each of these powers of two. Replicas that have
+/// applied different numbers of entries then still share some index, under any load.
+const MARK_SHIFTS: [u32; 6] = [3, 6, 9, 12, 15, 18];
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Audit {
@@ -26,6 +29,12 @@ pub(super) struct Audit {
     since_ms: u64,
     /// A replica that differs keeps no more hashes, so it does not make the others look wrong when it leads.
     pub(super) differs_at: Option<u64>,
+    /// The index of the last entry that the hash covers, or 0 if there was none since the start.
+    #[serde(skip)]
+    last_index: u64,
+    /// For each of [`MARK_SHIFTS`], an index and the hash behind that entry. The index 0 stands for none.
+    #[serde(skip)]
+    marks: [(u64, u32); MARK_SHIFTS.len()],
 }
 
 impl Audit {
@@ -41,7 +50,10 @@ impl Audit {
     }
 
     pub(super) fn add(&mut self, index: u64, hash: u32, unix_ms: u64) {
-        (self.hash, self.count) = (hash, self.count + 1);
+        if (index ^ self.last_index) >> MARK_SHIFTS[0] != 0 {
+            self.mark(index);
+        }
+        (self.hash, self.count, self.last_index) = (hash, self.count + 1, index);
         match self.unchecked.len() {
             _ if self.differs_at.is_some() => return,
             0 => self.since_ms = unix_ms,
@@ -49,6 +61,21 @@ impl Audit {
             _ => {}
         }
         self.unchecked.push_back((index, hash));
+    }
+
+    /// Keeps the present hash for each multiple that the next entry, `index`, passes.
+    fn mark(&mut self, index: u64) {
+        for (mark, shift) in self.marks.iter_mut().zip(MARK_SHIFTS) {
+            let multiple = index >> shift << shift;
+            if self.last_index > 0 && multiple > self.last_index {
+                *mark = (multiple - 1, self.hash);
+            }
+        }
+    }
+
+    /// Some indexes, each with the hash behind that entry. `applied` is the last entry that was applied.
+    pub(super) fn hashes(&self, applied: u64) -> Vec<(u64, u32)> {
+        self.marks.into_iter().filter(|(index, _)| *index > 0).chain([(applied, self.hash)]).collect()
     }
 
     pub(super) fn due_ms(&self) -> u64 {
@@ -82,5 +109,25 @@ impl Audit {
                 (self.differs_at, self.unchecked) = (Some(index), VecDeque::new());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_at_different_entries_share_an_index_and_agree_on_its_hash() {
+        // Every third entry has no hash, and the hash behind an entry is its index.
+        let after = |indexes: std::ops::RangeInclusive<u64>| {
+            let (mut audit, last) = (Audit::default(), *indexes.end());
+            indexes
+                .filter(|index| index % 3 != 0)
+                .for_each(|index| audit.add(index, u32::try_from(index).unwrap(), 0));
+            audit.hashes(last)
+        };
+        assert_eq!(after(1..=700), [(695, 695), (639, 638), (511, 511), (700, 700)]);
+        assert_eq!(after(1..=650), [(647, 647), (639, 638), (511, 511), (650, 650)]);
+        assert_eq!(after(641..=643), [(643, 643)], "a start from a checkpoint knows no earlier hash");
     }
 }

@@ -364,7 +364,7 @@ impl GroupTable {
     pub(crate) fn publish_difference(&self, group: GroupId, differs_at: Option<Index>) {
         let Some(line) = self.line(group) else { return };
         if let Some(entry) = differs_at {
-            tracing::error!(%group, %entry, "the machine is not deterministic: this node's writes for the entry differ from its leader's");
+            tracing::error!(%group, %entry, "the machine is not deterministic: this node's writes for the entry differ from another node's");
         }
         self.change_members(line, |members| members.differs_at = differs_at);
     }

@@ -331,6 +331,14 @@ impl<M: Machine> App for Ordered<M> {
         self.refusal.clone().or_else(|| self.runner.objection(self.versions()))
     }
 
+    fn hashes(&self, applied: u64) -> Vec<(u64, u32)> {
+        self.runner.hashes(applied)
+    }
+
+    fn forget_difference(&mut self) {
+        self.runner.forget_difference();
+    }
+
     fn locks(&self) -> Option<&dyn Locks> {
         self.range.as_ref().map(|_| self as _)
     }

@@ -646,6 +646,7 @@ impl<D: Disk> Shard<D> {
         }
         turn.workers.review(turn.shard, &turn.directory);
         groups.review_rollback(turn, log);
+        groups.review_differences(turn, peers);
         if !turn.is_stopping {
             log.look_at_files(turn.now); // else closing the log does that
         }

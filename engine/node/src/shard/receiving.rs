@@ -144,6 +144,7 @@ impl<D: Disk> Shard<D> {
                 self.turn.directory.seats().merge(seats, &names, relays);
             }
             Note::Echo(echo) => self.peers.handle_echo(self.turn.now, link, echo),
+            Note::Hashes(hashes) => self.groups.handle_hashes(&self.turn, &mut self.peers, link, hashes),
             Note::WantsSetup => self.peers.send_setup(&self.turn, link),
             Note::Process(process) => {
                 if self.turn.shard == 0 && self.can_store_vote() {

@@ -35,7 +35,7 @@ fn a_version_counts_once_all_members_have_it_and_until_then_there_is_a_way_back(
 }
 
 #[test]
-fn a_replica_that_differs_is_named_with_its_entry_also_after_a_restart() {
+fn a_replica_that_differs_is_named_with_its_entry_and_stops_until_its_program_is_mended() {
     let mut cluster = three_with_70(|node| node);
     let (_, last) = send(cluster.node(1), &Command::Charge);
     checkpoint(cluster.node(3), last);
@@ -61,10 +61,10 @@ fn a_replica_that_differs_is_named_with_its_entry_also_after_a_restart() {
             tool(dir.path(), &format!("backup --out=backup --target={target}")).unwrap().contains(&words)
         );
     }
-    checkpoint(odd, send(make_leader(odd), &Command::Charge).1);
-    let odd = cluster.restart(3, account::<1>).unwrap();
-    until(|| differs_at(odd) == Some(Index(entry)));
-    assert_eq!([1, 2].map(|node| differs_at(cluster.node(node))), [None; 2]);
+    until(|| odd.status().groups[1].stopped.is_some());
+    assert_eq!(balance(odd), 66, "its node answers from the others");
+    assert_eq!(balance(make_leader(ready(cluster.restart(3, account::<1>).unwrap()))), 66);
+    assert_eq!([1, 2, 3].map(|node| differs_at(cluster.node(node))), [None; 3]);
 }
 
 #[test]

@@ -192,15 +192,21 @@ pub fn an_old_program_joins_as_a_guest(mut random: Rng, trace: Trace) {
     programs.script.claim(is_guest && reason.contains("this node runs version 1: update it"), &reason);
 }
 
-/// A replica that writes something else names that entry, and no other replica does.
+/// A replica that writes something else stops and names that entry, whether it follows or leads. The others go on.
 pub fn a_replica_differs(mut random: Rng, trace: Trace) {
     let (mut programs, mut balance) = (Programs::begin(&mut random, trace, FIRST), 0);
     programs.restart(2, program::<Account<OldCommand, 1, 1, 1>>);
-    programs.script.lead(0);
+    programs.script.lead(if random.bool() { 0 } else { 2 });
     (0..random.u8(..5)).for_each(|_| drop(programs.send(0, &NewCommand::Look)));
-    let [first, _] = [(); 2].map(|()| programs.add(0, 1, &mut balance));
-    programs.find("the difference", |programs| programs.status(2)?.differs_at);
+    let first = Index(programs.send(0, &NewCommand::Add { tip: 0, amount: 10 }).expect("it is applied").2);
+    balance += 10;
+    programs.find("the odd replica to stop", |programs| programs.status(2)?.stopped);
+    programs.add(2, 1, &mut balance);
+    programs.pass(3_000_000);
     let named = [0, 1, 2].map(|machine| programs.status(machine)?.differs_at);
     programs.script.claim(named == [None, None, Some(first)], &format!("{named:?} for entry {first}"));
-    programs.script.end();
+    // The mended program applies the log again.
+    programs.restart(2, FIRST);
+    programs.add(2, 1, &mut balance);
+    programs.end();
 }

@@ -50,7 +50,7 @@ impl fmt::Display for Difference {
         let Difference { node, group, entry } = self;
         write!(
             out,
-            "group {group} DIFFERS from its leader on node {node} since entry {entry}: the machine is not deterministic"
+            "group {group} DIFFERS from other replicas on node {node} since entry {entry}: the machine is not deterministic"
         )
     }
 }

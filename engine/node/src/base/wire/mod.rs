@@ -47,10 +47,22 @@ pub(crate) enum Note {
     Echo(Echo),
     /// The sender lacks the receiver's users and settings. [`Topic::Setup`] brings them.
     WantsSetup,
+    /// The hashes of the sender's replica of a group.
+    Hashes(Hashes),
 }
 
 const _: () =
     assert!(size_of::<ArchivedNote>() == 40, "the size is part of the format: a larger note takes a Box");
+
+/// The running hash of a replica's writes, behind some of its entries.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Hashes {
+    /// The first entry at which the replica differs from its leader. Such a replica asks for the receiver's hashes.
+    pub(crate) differs_at: Option<u64>,
+    /// Indexes, each with the hash behind that entry.
+    pub(crate) points: Vec<(u64, u32)>,
+    pub(crate) group: GroupId,
+}
 
 /// A group's share of the data, as its leader has it. See [`Dataset`](crate::app::Dataset).
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

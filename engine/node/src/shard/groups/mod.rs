@@ -10,6 +10,7 @@
 //! so groups at rest cost nothing. What other parts must do for a replica is an [`Output`].
 
 pub(super) mod applier;
+mod auditing;
 mod backlog;
 mod group;
 mod healing;
@@ -162,6 +163,8 @@ pub(crate) struct Groups {
     faults: u64,
     /// The replicas recover from a [rollback].
     is_rolled_back: bool,
+    /// The hashes of other nodes' replicas, while some replica differs.
+    witnesses: Vec<auditing::Witness>,
     /// A copy until the replicas have recovered.
     provenance: crate::data_dir::Provenance,
     /// The last batch that marks groups without a replica as recovering.
@@ -225,6 +228,7 @@ impl Groups {
             shares_due: Time(0),
             dataset: DatasetSum::default(),
             is_rolled_back: false,
+            witnesses: Vec::new(),
             provenance: settings.data_dir.provenance(),
             doubts_in: None,
             lacked_room: false,

@@ -48,7 +48,8 @@ impl Replica {
             let mut counts = Counts::default();
             let bytes =
                 self.machine.inspect(|machine| (machine.status(Some(&mut counts)), machine.memory_bytes()).1);
-            if counts.differs_at != self.sizes.counts.differs_at {
+            // A replica that has stopped for its difference goes on naming it.
+            if counts.differs_at != self.sizes.counts.differs_at && !self.has_stopped() {
                 turn.directory.groups.publish_difference(self.group, counts.differs_at);
             }
             (self.sizes.counts, self.sizes.memory_bytes) = (counts, bytes.unwrap_or(0));

@@ -1,4 +1,5 @@
-//! Replicas that have stopped: their state machine met an unknown command, or panicked.
+//! Replicas that have stopped: their state machine met an unknown command, panicked, or wrote something else
+//! than a quorum.
 //!
 //! A stopped replica still holds the log, votes and acknowledges, so that its group goes on. It lets others
 //! lead. It applies again after the next start, or from a newer snapshot of its leader.
@@ -40,7 +41,10 @@ impl Replica {
                     "the group has stopped on this node, and all others go on; start a version that applies the entry"
                 );
             }
-            None => tracing::info!(%group, "goes on, from a snapshot of its leader"),
+            None => {
+                tracing::info!(%group, "goes on, from a snapshot of its leader");
+                turn.directory.groups.publish_difference(group, None);
+            }
         }
         self.readiness = if description.is_some() { Readiness::Stopped } else { Readiness::Ready };
         self.raft.set_aside(turn.now, description.is_some());
