@@ -21,7 +21,7 @@ use crate::link::tasks::wait;
 use crate::link::{Sending, Way};
 
 /// The room that a command leaves for the id which a [`Client`](crate::Client) gives it.
-const OWN_ID_BYTES: usize = 32;
+pub(crate) const OWN_ID_BYTES: usize = 32;
 
 /// A handle to a group whose state is a [`Machine`]: cheap to clone, usable from any thread and any executor, on every node.
 ///

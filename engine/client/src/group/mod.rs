@@ -7,7 +7,7 @@ mod valve;
 pub(crate) use events::{Eager, Watcher};
 pub use events::{Event, Events};
 pub use handle::Handle;
-pub(crate) use handle::no_answer;
+pub(crate) use handle::{OWN_ID_BYTES, no_answer};
 
 use std::sync::Arc;
 

@@ -222,6 +222,7 @@ impl Driver {
                 Some(_) => return Err(refusal("it belongs to another cluster".to_owned())),
                 None => {}
             }
+            session.handle_abilities(self.connection, packet.number);
             self.connecting.take().into_iter().for_each(|caller| caller.complete(Ok(greeting.clone())));
             (self.known, is_greeted) = (Some(greeting), true);
         }

@@ -23,11 +23,15 @@ pub const WATCHES_MAX: usize = 1 << 17;
 /// The bytes of a packet before its body.
 pub const HEAD_BYTES: usize = 17;
 
+/// The bit in a node's *abilities* which says that it takes [numbered](machine::call::request::Place) commands.
+pub const TAKES_NUMBERED: u64 = 1;
+
 /// The kind of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PacketKind {
-    /// The first packet of both sides. That of the node has a [`Greeting`] in the named format.
+    /// The first packet of both sides. That of the node has a [`Greeting`] in the named format, and its
+    /// [abilities](TAKES_NUMBERED) in `number`.
     Greet,
     /// A command for the [target](target_of) `number`.
     Write,
@@ -38,6 +42,7 @@ pub enum PacketKind {
     /// Ends a watch. From a node: the connection has too many.
     Unwatch,
     /// Asks for a sign of life, and is one. From a node: the watches in group `id` have their packets up to revision `number`.
+    /// With the id 0, `number` has the node's present abilities.
     Ping,
     /// The answer to a call. `number` is its outcome.
     Answer,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::link::Way;
 use client::map::Coordination;
-use client::wire::{COMMAND, Greeting, HEAD_BYTES, Packet, PacketKind, split_target};
+use client::wire::{COMMAND, Greeting, HEAD_BYTES, Packet, PacketKind, TAKES_NUMBERED, split_target};
 use machine::call::request::is_named_command;
 use machine::format::Format;
 use net::ranges::RangeVersion;
@@ -228,7 +228,7 @@ impl Asking {
             (PacketKind::Ping, _) => {
                 client.watches.handle_ping();
                 client.advised.clear();
-                Packet::bare(PacketKind::Ping, 0, 0).encode(&mut client.out);
+                Packet::bare(PacketKind::Ping, 0, self.abilities()).encode(&mut client.out);
             }
             (PacketKind::Answer | PacketKind::Changes | PacketKind::Gap | PacketKind::Leader, _) => {
                 client.dismiss("ERR only nodes send this packet")
@@ -310,7 +310,13 @@ impl Asking {
         };
         let mut body = Vec::new();
         Format::Named.encode(&greeting, &mut body).expect("numbers and texts can be written");
-        Packet { body: &body, ..Packet::bare(PacketKind::Greet, 0, 0) }.encode(&mut client.out);
+        Packet { body: &body, ..Packet::bare(PacketKind::Greet, 0, self.abilities()) }
+            .encode(&mut client.out);
+    }
+
+    /// What a client may send at the level that this node knows.
+    fn abilities(&self) -> u64 {
+        if self.directory.takes_numbered() { TAKES_NUMBERED } else { 0 }
     }
 }
 

@@ -10,6 +10,24 @@ const VALUE: u8 = 0;
 const UNREADABLE: u8 = 1;
 const NOT_KNOWN: u8 = 2;
 
+/// Why a command with a [place](super::request::Place) was not applied. Its byte is the whole reply.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Misplaced {
+    /// The write before it has not been applied, so its client sends it again.
+    Early = 3,
+    /// Its lane has gone past it, so it is never applied.
+    Late = 4,
+}
+
+impl Misplaced {
+    /// `None`: it is any other reply.
+    pub fn decode(reply: &[u8]) -> Option<Misplaced> {
+        [Misplaced::Early, Misplaced::Late].into_iter().find(|own| reply == [*own as u8])
+    }
+}
+
 /// Why a reply has no value.
 #[derive(Debug)]
 pub enum NoValue {

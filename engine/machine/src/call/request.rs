@@ -16,6 +16,10 @@ const DATED_COMMAND: u8 = 7;
 const SNAPSHOT: u8 = 8;
 const RANGE_HISTORY: u8 = 9;
 const RECALL: u8 = 10;
+/// The bit in the kind of a command which says that it ends with its [`Place`].
+const NUMBERED: u8 = 32;
+const NUMBERED_COMMAND: u8 = COMMAND | NUMBERED;
+const NUMBERED_DATED_COMMAND: u8 = DATED_COMMAND | NUMBERED;
 
 /// The place of the length of a command's id.
 const ID_LEN_AT: usize = 17;
@@ -153,9 +157,52 @@ pub fn add_id(command: &mut Vec<u8>, id: &[u8], sequence: u64) {
     }
 }
 
+/// The place of a command in its *lane*, which holds the writes of one client to one group or range.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    /// The name of the lane.
+    pub lane: [u8; 24],
+    /// The command's number. The numbers of a lane rise, with gaps.
+    pub number: u64,
+    /// The number of the last earlier write that the client still awaits, or 0.
+    pub after: u64,
+}
+
+impl Place {
+    /// The bytes that it adds to a command.
+    pub const BYTES: usize = 40;
+
+    /// Takes it from the end of a command.
+    fn take(command: &mut &[u8]) -> Option<Place> {
+        let mut own = command.split_off(command.len().checked_sub(Place::BYTES)?..)?;
+        let (lane, number, after) = (take(&mut own)?, take(&mut own)?, take(&mut own)?);
+        Some(Place { lane, number: u64::from_le_bytes(number), after: u64::from_le_bytes(after) })
+    }
+}
+
+/// Gives a command another place, or none. It must have its id already.
+#[doc(hidden)]
+pub fn set_place(command: &mut Vec<u8>, place: Option<Place>) {
+    if is_numbered(command) && command.len() > Place::BYTES {
+        command[0] &= !NUMBERED;
+        command.truncate(command.len() - Place::BYTES);
+    }
+    if let Some(Place { lane, number, after }) = place {
+        command[0] |= NUMBERED;
+        command.extend(lane.into_iter().chain(number.to_le_bytes()).chain(after.to_le_bytes()));
+    }
+}
+
+/// Whether the bytes are a command with a [`Place`], which needs feature level 5.
+#[doc(hidden)]
+pub fn is_numbered(bytes: &[u8]) -> bool {
+    matches!(bytes, [NUMBERED_COMMAND | NUMBERED_DATED_COMMAND, ..])
+}
+
 /// Whether the bytes are a command in the named format, which is all that a client may write.
 pub fn is_named_command(bytes: &[u8]) -> bool {
-    matches!(bytes, [COMMAND | DATED_COMMAND, ..])
+    matches!(bytes, [COMMAND | DATED_COMMAND, ..]) || is_numbered(bytes)
 }
 
 /// Whether the bytes are a command in postcard.
@@ -173,8 +220,8 @@ pub fn needs_dating(bytes: &[u8]) -> bool {
 /// Has a named command date the keys of its group.
 #[doc(hidden)]
 pub fn date(request: &mut [u8]) {
-    if let [kind @ COMMAND, ..] = request {
-        *kind = DATED_COMMAND;
+    if let [kind @ (COMMAND | NUMBERED_COMMAND), ..] = request {
+        *kind = DATED_COMMAND | (*kind & NUMBERED);
     }
 }
 
@@ -198,7 +245,9 @@ pub fn as_snapshot<M: Machine>(bytes: &[u8]) -> Option<SnapshotQuery> {
 pub fn stamp(request: &mut [u8], unix_ms: u64, version: u32) -> bool {
     match request.first() {
         Some(&POSTCARD_COMMAND) if request.len() >= 9 => {}
-        Some(&(COMMAND | DATED_COMMAND | TICK)) if request.len() > ID_LEN_AT => {
+        Some(&(COMMAND | DATED_COMMAND | TICK | NUMBERED_COMMAND | NUMBERED_DATED_COMMAND))
+            if request.len() > ID_LEN_AT =>
+        {
             request[9..13].copy_from_slice(&version.to_le_bytes());
         }
         _ => return false,
@@ -217,24 +266,41 @@ pub(crate) struct Logged<'b> {
     /// `None` in postcard.
     pub(crate) version: Option<u32>,
     pub(crate) id: Option<(&'b [u8], u64)>,
+    pub(crate) place: Option<Place>,
     pub(crate) body: &'b [u8],
 }
 
 impl<'b> Logged<'b> {
+    /// A named command of a version, without a time or a body.
+    pub(crate) const fn empty(version: u32) -> Logged<'b> {
+        Logged {
+            format: Format::Named,
+            is_tick: false,
+            is_dated: false,
+            unix_ms: 0,
+            version: Some(version),
+            id: None,
+            place: None,
+            body: &[],
+        }
+    }
+
     /// `None`: it is of another machine, or of a later release.
     pub(crate) fn decode<M: Machine>(mut body: &'b [u8]) -> Option<Logged<'b>> {
         let ([kind], unix_ms) = (take(&mut body)?, u64::from_le_bytes(take(&mut body)?));
         if kind == POSTCARD_COMMAND {
             return Some(Logged {
                 format: Format::Postcard,
-                is_tick: false,
-                is_dated: false,
                 unix_ms,
                 version: None,
-                id: None,
                 body,
+                ..Logged::empty(0)
             });
         }
+        let (kind, place) = match kind {
+            NUMBERED_COMMAND | NUMBERED_DATED_COMMAND => (kind & !NUMBERED, Some(Place::take(&mut body)?)),
+            _ => (kind, None),
+        };
         let (version, tag, [id_len]) =
             (u32::from_le_bytes(take(&mut body)?), take(&mut body)?, take(&mut body)?);
         let mut id = None;
@@ -246,8 +312,16 @@ impl<'b> Logged<'b> {
         // A program's own wrapper of a machine may not pass the stamp on.
         let version = Some(if (unix_ms, version) == (0, 0) { M::VERSION } else { version });
         let is_dated = kind == DATED_COMMAND;
-        let logged =
-            Logged { format: Format::Named, is_dated, is_tick: kind == TICK, unix_ms, version, id, body };
+        let logged = Logged {
+            format: Format::Named,
+            is_dated,
+            is_tick: kind == TICK,
+            unix_ms,
+            version,
+            id,
+            place,
+            body,
+        };
         ((matches!(kind, COMMAND | TICK) || is_dated && M::IS_DATED) && tag == tag_of::<M>())
             .then_some(logged)
     }

@@ -61,9 +61,7 @@ impl Growth {
 impl Head {
     /// That of a group which becomes a range with these keys at an entry.
     fn grown(&self, keys: Span, inflow: Option<Inflow>, index: u64, version: u32) -> Head {
-        let (version, format) = (Some(version), Format::Named);
-        let dating =
-            Logged { format, is_tick: false, is_dated: true, unix_ms: 0, version, id: None, body: &[] };
+        let dating = Logged { is_dated: true, ..Logged::empty(version) };
         let growth = Growth { keys, version: 0, changed_at: 0, inflow, arrivals: vec![], drawn: 0 };
         Head { growth: Some(Arc::new(growth)), ..self.after(index, &dating) }
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `versions.rs` | which type an entry is read as |
 //! | `ids.rs` | a command with an id is applied once |
+//! | `lanes.rs` | the writes of a client are applied in their order |
 //! | `timers.rs` | the timers that a tick fires |
 //! | `history.rs` | the last changes, for watches that catch up |
 //! | `stored_history.rs` | the form of those in the store |
@@ -20,6 +21,7 @@ pub mod departure;
 pub mod growing;
 mod history;
 mod ids;
+mod lanes;
 mod stored_history;
 mod timers;
 mod versions;
@@ -327,6 +329,7 @@ impl<M: Machine> Runner<M> {
         (tx.has_revisions, tx.dated) = (head.version.is_some(), head.dating.map(DatedWrites::from));
         tx.growth = self.head.growth.as_deref().filter(|growth| !growth.is_blank());
         let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
+        let misplaced = lanes::check(keys, entry.unix_ms, logged.place.as_ref())?;
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;
             hashes = logged.body;
@@ -340,6 +343,9 @@ impl<M: Machine> Runner<M> {
             has_fired
         } else if ids::recall(keys, entry.unix_ms, logged.id, &mut reply)? {
             false
+        } else if let Some(misplaced) = misplaced {
+            reply.push(misplaced as u8);
+            false
         } else {
             let said = self.machine.apply(&entry, versions::read::<M>(written_as, &logged)?, &mut tx)?;
             reply.reserve(32);
@@ -351,6 +357,9 @@ impl<M: Machine> Runner<M> {
         let mut effect =
             Effect { writes, changes, reply, dropped_timer, head, hash, hashes, dated_at, tail: Tail::Stays };
         effect.complete(self, tx, &logged, has_run.then_some(id.index.0));
+        if let (Some(place), None) = (&logged.place, misplaced) {
+            lanes::advance(entry.unix_ms, place, &mut effect.writes);
+        }
         Ok(effect)
     }
 

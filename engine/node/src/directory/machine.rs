@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use machine::call::request;
 use machine::run::Versions;
 use raft::GroupId;
 
@@ -10,9 +11,12 @@ use super::Directory;
 use crate::app::ReadSnapshots;
 use crate::app::SharedVersions;
 use crate::base::by_group::ByGroup;
-use crate::base::level::{DATING, VERSIONS};
+use crate::base::level::{DATING, Feature, Level, VERSIONS};
 use crate::data_dir::MachineId;
 use crate::members::{Lineage, Program};
+
+/// Commands that name their place among the writes of their client.
+const NUMBERING: Feature = Feature { what: "a numbered command", needs: Level(5) };
 
 /// What a node knows of its machine.
 #[derive(Default)]
@@ -106,8 +110,14 @@ impl Directory {
         self.level() >= VERSIONS.needs || self.machine.versions.get().are_logged
     }
 
+    /// Whether clients may number their commands.
+    pub fn takes_numbered(&self) -> bool {
+        self.level() >= NUMBERING.needs
+    }
+
     /// Whether a request to a [`Machine`](machine::Machine) needs a higher level than this node knows of.
     pub fn lacks_level_for(&self, request: &[u8]) -> bool {
-        machine::call::request::needs_dating(request) && self.level() < DATING.needs
+        request::needs_dating(request) && self.level() < DATING.needs
+            || request::is_numbered(request) && !self.takes_numbered()
     }
 }

@@ -373,9 +373,16 @@ impl<M: Machine> App for Ordered<M> {
     fn look_ahead(&self, ahead: Ahead<'_, '_>) {
         let store = &self.store.0;
         match ahead {
+            // A numbered command would be early on this state, and so read nothing.
+            Ahead::Blocks(id, _, command) if !store.is_resident() && request::is_numbered(command) => {
+                let mut command = command.to_vec();
+                request::set_place(&mut command, None);
+                drop(self.run(id, &command));
+            }
             Ahead::Blocks(id, _, command) if !store.is_resident() => drop(self.run(id, command)),
             Ahead::Write(id, _, write) if self.runner.check(write, self.versions()).is_ok() => {
                 let mut command = write.to_vec();
+                request::set_place(&mut command, None);
                 self.stamp(&mut command, self.runner.unix_ms());
                 drop(self.run(id, &command));
             }

@@ -46,7 +46,6 @@ fn commands_and_watches_outlive_a_silent_node_and_a_restart_of_every_node() {
                 "the other nodes come before the silent one"
             );
         }
-        balances.sort_unstable();
         for (expected, (balance, revision)) in (before + 1..).zip(&balances) {
             let event = wait(events.recv()).unwrap();
             let watched = BALANCE.decode_value(event.changes[0].1.as_ref().unwrap());

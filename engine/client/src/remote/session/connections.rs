@@ -31,12 +31,14 @@ pub(in crate::remote) struct Outbox {
     /// Calls that are sent again at the next tick.
     pub(in crate::remote) refused: Vec<Rank>,
     pub(in crate::remote) under_way: usize,
+    /// Its node takes numbered commands.
+    pub(in crate::remote) takes_numbered: bool,
     thread: Waker,
 }
 
 impl Outbox {
     fn new(thread: Waker) -> Outbox {
-        Outbox { unsent: BTreeSet::new(), refused: Vec::new(), under_way: 0, thread }
+        Outbox { unsent: BTreeSet::new(), refused: Vec::new(), under_way: 0, takes_numbered: false, thread }
     }
 
     pub(in crate::remote) fn add(&mut self, call: Rank) {
@@ -45,7 +47,7 @@ impl Outbox {
     }
 }
 
-/// The way to one range. Its writes change their connection only when none is open, which keeps their order.
+/// The way to one range. Its writes change their connection only when none is open, so that none arrives early.
 #[derive(Default)]
 struct Course {
     /// The connection of its leader, and that of its open writes.
@@ -150,8 +152,8 @@ impl Connections {
         }
     }
 
-    /// Gives up the connection to a leader. The main one takes its ranges and its calls, which this returns.
-    pub(in crate::remote) fn give_up(&mut self, now: Duration, connection: Connection) -> Vec<Rank> {
+    /// Gives up the connection to a leader. The main one takes its ranges and its calls.
+    pub(in crate::remote) fn give_up(&mut self, now: Duration, connection: Connection) {
         for leader in self.leaders.values_mut() {
             if matches!(leader, Leader::Connected(own) if *own == connection) {
                 *leader = Leader::FailedAt(now);
@@ -160,10 +162,8 @@ impl Connections {
         for course in self.courses.values_mut().filter(|course| course.present == connection) {
             course.present = Connection::MAIN;
         }
-        let lost = self.greeted.remove(&connection);
-        let calls =
-            Vec::from_iter(lost.into_iter().flat_map(|lost| lost.unsent.into_iter().chain(lost.refused)));
-        calls.iter().for_each(|call| self.main.add(*call));
-        calls
+        if let Some(lost) = self.greeted.remove(&connection) {
+            lost.unsent.into_iter().chain(lost.refused).for_each(|call| self.main.add(call));
+        }
     }
 }

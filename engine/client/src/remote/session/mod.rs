@@ -2,8 +2,12 @@
 //!
 //! A command without an id gets one: the session's and a *slot*, which later commands use again with higher numbers. So it can
 //! be sent any number of times, and a group keeps as many replies for a client as that has calls under way.
+//! A [`Lane`] keeps the order of the commands for one group.
 
 mod connections;
+#[cfg(test)]
+mod failovers;
+mod lane;
 #[cfg(test)]
 mod tests;
 
@@ -12,13 +16,17 @@ use std::task::Waker;
 use std::time::Duration;
 
 use machine::call::completion::Completer;
-use machine::call::{CallAnswer, Outcome, request};
+use machine::call::reply::Misplaced;
+use machine::call::request::{self, Place};
+use machine::call::{CallAnswer, Outcome};
 use raft::GroupId;
 
 pub(super) use self::connections::Connection;
 use self::connections::{Connections, Rank};
-use super::wire::{CALLS_MAX, Packet, PacketKind, target_of};
+use self::lane::{Form, Lane, lane_of};
+use super::wire::{CALLS_MAX, Packet, PacketKind, TAKES_NUMBERED, target_of};
 use crate::error::{QueryError, WatchError};
+use crate::group::OWN_ID_BYTES;
 use crate::link::feed::{Feed, Note};
 use crate::link::{Doubt, Sending};
 
@@ -37,6 +45,7 @@ pub(super) struct Session {
     calls: BTreeMap<u64, OpenCall>,
     bytes: usize,
     pub(super) connections: Connections,
+    lanes: HashMap<u64, Lane>,
     /// The count of slots, and those that are free.
     slots: (u32, Vec<u32>),
     /// When a call last succeeded. A call that waits behind others does not time out.
@@ -66,6 +75,20 @@ impl OpenCall {
     fn rank(&self, id: u64) -> Rank {
         (!self.request.is_urgent, id)
     }
+
+    /// The form in which it goes to a node. `None`: it is a read.
+    fn form(&self, takes_numbered: bool) -> Option<Form> {
+        let has_room = self.bytes + OWN_ID_BYTES + Place::BYTES <= raft::COMMAND_BYTES_MAX;
+        self.request.is_write.then_some(match self.request.is_typed {
+            true if takes_numbered && has_room => Form::Numbered,
+            true => Form::Alone,
+            false => Form::Raw,
+        })
+    }
+
+    fn lane<'l>(&self, lanes: &'l mut HashMap<u64, Lane>) -> Option<&'l mut Lane> {
+        lanes.get_mut(&lane_of(&self.request)?)
+    }
 }
 
 struct OpenWatch {
@@ -94,6 +117,7 @@ impl Session {
             calls: BTreeMap::new(),
             bytes: 0,
             connections: Connections::new(main_thread),
+            lanes: HashMap::new(),
             slots: (0, Vec::new()),
             progress: Duration::ZERO,
             watches: HashMap::new(),
@@ -117,6 +141,9 @@ impl Session {
             return caller.complete((Outcome::Outdated, Vec::new()));
         }
         (self.count, self.bytes) = (self.count + 1, self.bytes + bytes);
+        if let Some(lane) = lane_of(&request).filter(|_| request.is_write) {
+            self.lanes.entry(lane).or_default().add_write(self.count);
+        }
         let call = OpenCall {
             bytes,
             made: now,
@@ -162,18 +189,40 @@ impl Session {
 
     /// Appends what is to be sent on a connection.
     pub(super) fn poll_out(&mut self, connection: Connection, out: &mut Vec<u8>) {
-        let Some(outbox) = self.connections.outbox(connection) else { return };
         if connection == Connection::MAIN {
             out.append(&mut self.out);
         }
         while out.len() < OUT_BYTES
+            && let Some(outbox) = self.connections.outbox(connection)
             && outbox.under_way + outbox.refused.len() < CALLS_MAX
             && let Some((_, id)) = outbox.unsent.pop_first()
         {
-            let Some(OpenCall { request, id: own, is_under_way, .. }) = self.calls.get_mut(&id) else {
-                continue;
-            };
-            if request.is_write && request.is_typed && own.is_none() {
+            self.send(connection, id, out);
+        }
+    }
+
+    /// Appends the packet of a call, unless its lane holds it back.
+    fn send(&mut self, connection: Connection, id: u64, out: &mut Vec<u8>) {
+        let (Some(call), Some(outbox)) = (self.calls.get_mut(&id), self.connections.outbox(connection))
+        else {
+            return;
+        };
+        let (form, target) =
+            (call.form(outbox.takes_numbered), target_of(call.request.group, call.request.way));
+        let mut place = None;
+        if let Some(lane) = call.lane(&mut self.lanes) {
+            if form == Some(Form::Raw) && lane.has_passed(id) {
+                return self.finish(id, Outcome::Refused, &[]);
+            }
+            let Some(after) = lane.admit(id, form) else { return };
+            let mut name = [0; 24];
+            name[..16].copy_from_slice(&self.id);
+            name[16..].copy_from_slice(&target.to_le_bytes());
+            place = (form == Some(Form::Numbered)).then_some(Place { lane: name, number: id, after });
+        }
+        let OpenCall { request, id: own, is_under_way, .. } = call;
+        if request.is_write && request.is_typed {
+            if own.is_none() {
                 let Doubt { slot, sequence } = *own.insert(request.doubt.unwrap_or_else(|| {
                     let (count, free) = &mut self.slots;
                     (*count, self.count) = (*count + u32::from(free.is_empty()), self.count + 1);
@@ -181,10 +230,29 @@ impl Session {
                 }));
                 request::add_id(&mut request.bytes, &[&self.id[..], &slot.to_le_bytes()].concat(), sequence);
             }
-            let kind = if request.is_write { PacketKind::Write } else { PacketKind::Read };
-            Packet { kind, id, number: target_of(request.group, request.way), body: &request.bytes }
-                .encode_request(out);
-            (*is_under_way, outbox.under_way) = (true, outbox.under_way + 1);
+            request::set_place(&mut request.bytes, place);
+        }
+        let kind = if request.is_write { PacketKind::Write } else { PacketKind::Read };
+        Packet { kind, id, number: target, body: &request.bytes }.encode_request(out);
+        (*is_under_way, outbox.under_way) = (true, outbox.under_way + 1);
+        let lane = lane_of(request);
+        self.offer_next(lane);
+    }
+
+    /// Gives the first call that waits in a lane back to its connection.
+    fn offer_next(&mut self, lane: Option<u64>) {
+        if let Some(id) = lane.and_then(|lane| self.lanes.get_mut(&lane)?.take_next())
+            && let Some(call) = self.calls.get(&id)
+            && let Some(outbox) = call.connection.and_then(|connection| self.connections.outbox(connection))
+        {
+            outbox.add(call.rank(id));
+        }
+    }
+
+    /// Takes what a node says of its [abilities](TAKES_NUMBERED).
+    pub(super) fn handle_abilities(&mut self, connection: Connection, abilities: u64) {
+        if let Some(outbox) = self.connections.outbox(connection) {
+            outbox.takes_numbered = abilities & TAKES_NUMBERED != 0;
         }
     }
 
@@ -199,6 +267,7 @@ impl Session {
                     self.connections.handle_leader(now, GroupId(group), address);
                 }
             }
+            (PacketKind::Ping, _) if id == 0 => self.handle_abilities(connection, number),
             (PacketKind::Ping, _) => drop(self.covered.insert(id, number)),
             (PacketKind::Changes, Some(watch)) => watch.feed.push(Note::Changes(number, body.into())),
             (PacketKind::Gap, Some(watch)) => {
@@ -227,15 +296,30 @@ impl Session {
         call.is_in_doubt |= outcome == Outcome::Unknown && call.request.is_write;
         let may_repeat =
             now.saturating_sub(call.made) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
+        let is_typed_write = call.request.is_write && call.request.is_typed;
+        let misplaced = Misplaced::decode(body).filter(|_| outcome == Outcome::Done && is_typed_write);
+        let (key, mut lane) = (lane_of(&call.request), call.lane(&mut self.lanes));
+        // A read that has passed a write of its lane is repeated behind that.
+        let is_early = misplaced == Some(Misplaced::Early)
+            || !call.request.is_write && lane.as_ref().is_some_and(|lane| lane.is_early(id));
         match outcome {
             Outcome::NotLeader | Outcome::Refused | Outcome::Busy | Outcome::Unknown if may_repeat => {
-                return outbox.refused.push(call.rank(id));
+                outbox.refused.push(call.rank(id))
             }
-            Outcome::TooLong => return outbox.refused.push(call.rank(id)),
-            Outcome::Done => self.progress = now,
-            _ => {}
+            Outcome::TooLong => outbox.refused.push(call.rank(id)),
+            Outcome::Done if is_early => lane.iter_mut().for_each(|lane| lane.hold(id)),
+            Outcome::Done if misplaced.is_some() => {
+                call.is_in_doubt = false;
+                return self.finish(id, Outcome::Refused, &[]);
+            }
+            Outcome::Done => {
+                self.progress = now;
+                return self.finish(id, outcome, body);
+            }
+            _ => return self.finish(id, outcome, body),
         }
-        self.finish(id, outcome, body);
+        lane.into_iter().for_each(|lane| lane.note_return(id));
+        self.offer_next(key);
     }
 
     fn finish(&mut self, id: u64, outcome: Outcome, body: &[u8]) {
@@ -247,6 +331,10 @@ impl Session {
             self.connections.note_end(&call.request).into_iter().for_each(|held| self.enqueue(held));
         }
         let is_unknown = outcome != Outcome::Done && (call.is_in_doubt || call.is_under_way);
+        if let Some(lane) = call.lane(&mut self.lanes) {
+            lane.note_end(id, is_unknown || outcome == Outcome::Done);
+            self.offer_next(lane_of(&call.request));
+        }
         let answer = match call.id.or(call.request.doubt) {
             // Its slot stays in use for the sending to its new range.
             Some(doubt) if is_unknown && outcome == Outcome::Outdated => (outcome, doubt.encode()),
@@ -269,6 +357,7 @@ impl Session {
         {
             self.finish(id, Outcome::Refused, &[]);
         }
+        self.lanes.retain(|_, lane| !lane.is_idle());
     }
 
     /// A connection is lost. The main one, or the next in its place, gets all of its calls again.
@@ -276,9 +365,9 @@ impl Session {
         let lost = Vec::from_iter(self.calls.iter().filter(|(_, call)| call.is_under_way).map(|(id, _)| *id));
         lost.into_iter().for_each(|id| self.handle_answer(now, (connection, id), Outcome::Unknown, &[]));
         if connection != Connection::MAIN {
-            for (_, id) in self.connections.give_up(now, connection) {
-                self.calls.entry(id).and_modify(|call| call.connection = Some(Connection::MAIN));
-            }
+            self.connections.give_up(now, connection);
+            let own = self.calls.values_mut().filter(|call| call.connection == Some(connection));
+            own.for_each(|call| call.connection = Some(Connection::MAIN));
             return;
         }
         self.out.clear();

@@ -11,11 +11,13 @@ const NOW: Duration = Duration::ZERO;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAIN: Connection = Connection::MAIN;
 
-fn session() -> Session {
-    Session::new([7; 16], TIMEOUT, Waker::noop().clone())
+pub(super) fn session() -> Session {
+    let mut session = Session::new([7; 16], TIMEOUT, Waker::noop().clone());
+    session.handle_abilities(MAIN, TAKES_NUMBERED);
+    session
 }
 
-fn command() -> Sending {
+pub(super) fn command() -> Sending {
     Sending {
         group: GroupId(1),
         way: Way::Group,
@@ -38,13 +40,13 @@ fn for_range() -> Sending {
 }
 
 /// Makes a call, and returns its number and its answer.
-fn call(session: &mut Session, request: Sending) -> (u64, Completion<CallAnswer>) {
+pub(super) fn call(session: &mut Session, request: Sending) -> (u64, Completion<CallAnswer>) {
     let (caller, answer) = completion();
     session.call(NOW, request, caller);
     (session.count, answer)
 }
 
-fn sent(session: &mut Session, connection: Connection) -> Vec<u8> {
+pub(super) fn sent(session: &mut Session, connection: Connection) -> Vec<u8> {
     let mut out = Vec::new();
     session.poll_out(connection, &mut out);
     out
@@ -98,7 +100,7 @@ fn a_call_that_a_busy_leader_refuses_is_sent_again() {
 fn only_a_command_with_an_id_is_sent_again_and_its_doubt_is_never_forgotten() {
     let session = &mut session();
     let ((id, typed), first) = (call(session, command()), sent(session, MAIN));
-    let ((_, raw), _) = (call(session, untyped()), sent(session, MAIN));
+    let ((_, raw), _) = (call(session, Sending { group: GroupId(2), ..untyped() }), sent(session, MAIN));
     session.handle_loss(NOW, MAIN);
     assert_eq!((raw.wait().unwrap().0, sent(session, MAIN)), (Outcome::Unknown, first));
     session.handle_answer(NOW, (MAIN, id), Outcome::NoSpace, &[]);
@@ -117,7 +119,12 @@ fn only_a_command_with_an_id_is_sent_again_and_its_doubt_is_never_forgotten() {
 fn a_write_in_doubt_keeps_its_id_and_its_slot_when_its_range_has_changed() {
     let session = &mut session();
     let ((id, answer), _) = (call(session, for_range()), sent(session, MAIN));
-    let first = session.calls[&id].request.bytes.clone();
+    let without_place = |call: &OpenCall| {
+        let mut bytes = call.request.bytes.clone();
+        request::set_place(&mut bytes, None);
+        bytes
+    };
+    let first = without_place(&session.calls[&id]);
     session.handle_loss(NOW, MAIN);
     sent(session, MAIN);
     session.handle_answer(NOW, (MAIN, id), Outcome::Outdated, &[]);
@@ -125,7 +132,7 @@ fn a_write_in_doubt_keeps_its_id_and_its_slot_when_its_range_has_changed() {
     let (other, _answer) = call(session, for_range());
     let (again, answer) = call(session, Sending { doubt: Doubt::decode(&doubt), ..for_range() });
     sent(session, MAIN);
-    assert_eq!((outcome, &session.calls[&again].request.bytes), (Outcome::Outdated, &first));
+    assert_eq!((outcome, without_place(&session.calls[&again])), (Outcome::Outdated, first));
     assert_eq!(session.calls[&other].id.unwrap().slot, 2);
     session.handle_answer(NOW, (MAIN, again), Outcome::NoSpace, &[]);
     assert_eq!(answer.wait().unwrap().0, Outcome::Unknown);
@@ -139,6 +146,7 @@ fn writes_turn_to_their_leader_in_their_order_and_come_back_if_it_fails() {
     let (second, _answer) = call(session, for_range());
     sent(session, MAIN);
     session.connections.handle_greeting(leader, Waker::noop().clone());
+    session.handle_abilities(leader, TAKES_NUMBERED);
     let (third, answer) = call(session, for_range());
     let (renewal, _answer) = call(session, Sending { is_urgent: true, ..for_range() });
     assert!(!sent(session, leader).is_empty(), "a renewal waits for no other write");
@@ -154,4 +162,35 @@ fn writes_turn_to_their_leader_in_their_order_and_come_back_if_it_fails() {
     session.handle_answer(NOW, (MAIN, third), Outcome::Done, &[]);
     assert_eq!(answer.wait().unwrap().0, Outcome::Done);
     assert_eq!([NOW, TIMEOUT].map(|now| name_leader(session, now).is_some()), [false, true]);
+}
+
+#[test]
+fn a_raw_command_is_sent_again_only_if_no_later_one_was_applied() {
+    for (second_outcome, is_repeated) in [(Outcome::Busy, true), (Outcome::Done, false)] {
+        let session = &mut session();
+        let [(first, answer), (second, _answer)] = [(); 2].map(|()| call(session, untyped()));
+        let both = sent(session, MAIN);
+        session.handle_answer(NOW, (MAIN, first), Outcome::Busy, &[]);
+        session.tick(NOW, MAIN);
+        assert_eq!(sent(session, MAIN), [], "the second may still be applied");
+        session.handle_answer(NOW, (MAIN, second), second_outcome, &[]);
+        session.tick(NOW, MAIN);
+        assert_eq!(sent(session, MAIN), if is_repeated { both } else { Vec::new() });
+        assert!(is_repeated || answer.wait().unwrap().0 == Outcome::Refused);
+    }
+}
+
+#[test]
+fn a_read_that_has_passed_a_write_is_repeated_behind_it() {
+    let session = &mut session();
+    let (write, _answer) = call(session, command());
+    let (read, answer) = call(session, Sending { is_write: false, ..command() });
+    let both = sent(session, MAIN);
+    session.handle_answer(NOW, (MAIN, write), Outcome::Refused, &[]);
+    session.handle_answer(NOW, (MAIN, read), Outcome::Done, b"before");
+    assert_eq!(sent(session, MAIN), []);
+    session.tick(NOW, MAIN);
+    assert_eq!(sent(session, MAIN), both);
+    session.handle_answer(NOW, (MAIN, read), Outcome::Done, b"after");
+    assert_eq!(answer.wait(), Some((Outcome::Done, b"after".to_vec())));
 }

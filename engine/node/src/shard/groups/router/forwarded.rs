@@ -12,11 +12,13 @@
 //! A [guest](super::guest) learns the same by an inquiry at the leader.
 //!
 //! One connection's requests take effect in the order sent. So nothing more is forwarded while one is in doubt or has come back,
-//! and a request is not sent again once a later one of its connection has taken effect.
+//! and a request is not sent again once a later one of its connection has taken effect. The writes of a program's handles count as
+//! those of one connection.
 
 use std::collections::{HashMap, VecDeque};
 
 use raft::{EntryId, Index, NodeId, Standing, Term, Time};
+use runtime::SocketId;
 
 use crate::request::control::Inquiry;
 use crate::request::{Kind, Outcome, ReplyTo, Request, RequestHead, Silence};
@@ -57,6 +59,23 @@ enum State {
     Done,
     /// It has been refused.
     Refused,
+}
+
+/// The source of requests that keep their order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Sender {
+    Connection((Option<u16>, SocketId)),
+    Program,
+}
+
+impl Sender {
+    /// A program's reads have none, since the write that has passed such a read is often that of another thread.
+    fn of(head: &RequestHead) -> Option<Sender> {
+        match head.reply_to {
+            ReplyTo::Handle { .. } => head.kind.may_write().then_some(Sender::Program),
+            to => to.connection().map(Sender::Connection),
+        }
+    }
 }
 
 struct Open {
@@ -369,8 +388,7 @@ impl Forwarded {
         // For each connection with a later request that has taken effect: whether that may be a write.
         let (mut later, mut again, mut late) = (HashMap::new(), Vec::new(), Vec::new());
         for (place, Open { head, state, .. }) in self.list.iter().enumerate().rev() {
-            let connection =
-                head.reply_to.connection().filter(|_| !runtime::mutant!("request.repeated_late"));
+            let connection = Sender::of(head).filter(|_| !runtime::mutant!("request.repeated_late"));
             let is_overtaken = || later.get(&connection?).map(|wrote| *wrote || head.kind.may_write());
             match (state, connection) {
                 (State::Done, Some(connection)) => {
@@ -459,7 +477,6 @@ impl Forwarded {
 #[cfg(test)]
 mod tests {
     use raft::GroupId;
-    use runtime::SocketId;
 
     use super::*;
     use crate::request::ReplyTo;
@@ -564,6 +581,20 @@ mod tests {
         assert_eq!(settled(&mut forwarded, 5, 9).0, NONE, "the script stands before an applied write");
         assert!(forwarded.handle_answer(0, Outcome::Done).is_some());
         assert_eq!(settled(&mut forwarded, 5, 9), (vec![3], vec![]));
+    }
+
+    #[test]
+    fn a_write_of_a_handle_is_not_sent_again_behind_a_later_one() {
+        let mut forwarded = Forwarded::default();
+        for (number, kind) in (0_u8..).zip([Kind::Read, Kind::Write, Kind::Write, Kind::Write]) {
+            let to = ReplyTo::Handle { call: number.into() };
+            let head = RequestHead::new(GroupId(1), kind, to, Time(number.into()));
+            forwarded.push(IDENTIFIED, (number.into(), &[number]), head, (0, Index::ZERO));
+        }
+        // The leader has refused the first write and appended the second, and has died before it could answer.
+        (0..4).for_each(|sequence| assert!(forwarded.handle_silence(sequence, Silence::Lost).is_none()));
+        forwarded.claim(2);
+        assert_eq!(settled(&mut forwarded, 5, 9), (vec![0, 3], vec![1]));
     }
 
     #[test]
