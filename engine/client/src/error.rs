@@ -28,9 +28,9 @@ pub enum ProposeError {
     #[error("not applied: the disk of the group's leader is full, or its log is at its cap")]
     NoSpace,
     /// The state machine of the group's leader does not know the command: it is for another machine, or the version in force
-    /// cannot read it. Not applied.
+    /// cannot read it or lacks a field that it sets. Not applied.
     #[error(
-        "not applied: the state machine of the group's leader does not know this command, in the version that is in force"
+        "not applied: the state machine of the group's leader does not know this command or one of its fields, in the version that is in force"
     )]
     NotKnown,
     /// The group has stopped on every node that could lead it: `GroupStatus::stopped` says why. Not applied.

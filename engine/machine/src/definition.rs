@@ -4,7 +4,7 @@ use raft::EntryId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::format::{Format, FormatError};
+use crate::format::{Format, FormatError, UnknownFields};
 use crate::state::{Footprint, NotYet, Past, Span, Tx, View};
 
 /// A group's state machine: functions over an ordered map of bytes, which the engine stores and replicates.
@@ -14,7 +14,7 @@ use crate::state::{Footprint, NotYet, Past, Span, Tx, View};
 pub trait Machine: 'static {
     /// The machine's name. Data directories, nodes and handles of another name are refused.
     const NAME: &'static str;
-    /// The version of the machine's commands and their effects. Raise it when either changes, and implement
+    /// The version of the machine's commands and their effects. Raise it by one when either changes, and implement
     /// [`Machine::older`]. It comes into force with `Engine::raise_version`; until then nodes can go back.
     const VERSION: u32 = 1;
     /// The prefix of the keys that watches see, the same in all versions. Their changes are stored a second time, as history;
@@ -27,7 +27,8 @@ pub trait Machine: 'static {
     #[doc(hidden)]
     const CHORES: Option<&'static [u8]> = None;
 
-    /// The type of commands. A command that the version in force cannot read is refused before it enters the log.
+    /// The type of commands. A command that the version in force cannot read, or would read without the value of
+    /// a field, is refused before it enters the log.
     type Command: Serialize + DeserializeOwned;
     /// The reply to a command.
     type Reply: Serialize + DeserializeOwned;
@@ -121,12 +122,12 @@ pub trait Machine: 'static {
 
 /// The reader of an older version's commands, which makes present commands `C` of them.
 #[derive(Debug)]
-pub struct Older<C>(pub(crate) fn(Format, &[u8]) -> Result<C, FormatError>);
+pub struct Older<C>(pub(crate) fn(Format, &[u8], UnknownFields) -> Result<C, FormatError>);
 
 impl<C> Older<C> {
     /// Reads commands as `T`. That is `C` itself if the type has not changed.
     pub fn of<T: DeserializeOwned + Into<C>>() -> Older<C> {
-        Older(|format, bytes| format.decode::<T>(bytes).map(T::into))
+        Older(|format, bytes, unknown| format.decode_with::<T>(bytes, unknown).map(T::into))
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod changes;
 pub mod completion;
 mod fallback;
+pub(crate) mod fit;
 mod outcome;
 #[doc(hidden)]
 pub mod reading;

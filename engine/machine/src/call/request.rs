@@ -1,5 +1,6 @@
 //! The bytes of commands and queries.
 
+use super::fit::Fit;
 use super::reading::SnapshotQuery;
 use super::take;
 use crate::definition::Machine;
@@ -54,7 +55,13 @@ pub fn command<M: Machine>(format: Format, command: &M::Command) -> Result<Vec<u
             header(if M::needs_dating(command) { DATED_COMMAND } else { COMMAND }, tag_of::<M>())
         }
     };
-    format.encode(command, &mut bytes).map(|()| bytes)
+    format.encode(command, &mut bytes)?;
+    if format == Format::Named
+        && let Some(fit) = Fit::of::<M>(&bytes[ID_LEN_AT + 1..])
+    {
+        stamp(&mut bytes, fit as u64, M::VERSION);
+    }
+    Ok(bytes)
 }
 
 /// Encodes a query.
@@ -267,6 +274,8 @@ pub(crate) struct Logged<'b> {
     pub(crate) version: Option<u32>,
     pub(crate) id: Option<(&'b [u8], u64)>,
     pub(crate) place: Option<Place>,
+    /// Until a leader stamps it: the version of its sender, and how it fits the version before that.
+    pub(crate) fit: Option<(u32, Fit)>,
     pub(crate) body: &'b [u8],
 }
 
@@ -281,6 +290,7 @@ impl<'b> Logged<'b> {
             version: Some(version),
             id: None,
             place: None,
+            fit: None,
             body: &[],
         }
     }
@@ -310,7 +320,9 @@ impl<'b> Logged<'b> {
             id = Some((name, u64::from_le_bytes(*sequence)));
         }
         // A program's own wrapper of a machine may not pass the stamp on.
-        let version = Some(if (unix_ms, version) == (0, 0) { M::VERSION } else { version });
+        let fit = Fit::decode(unix_ms).map(|fit| (version, fit));
+        let is_unstamped = (unix_ms, version) == (0, 0) || fit.is_some();
+        let (unix_ms, version) = if is_unstamped { (0, Some(M::VERSION)) } else { (unix_ms, Some(version)) };
         let is_dated = kind == DATED_COMMAND;
         let logged = Logged {
             format: Format::Named,
@@ -320,6 +332,7 @@ impl<'b> Logged<'b> {
             version,
             id,
             place,
+            fit,
             body,
         };
         ((matches!(kind, COMMAND | TICK) || is_dated && M::IS_DATED) && tag == tag_of::<M>())

@@ -5,7 +5,7 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::{
     BYTES, DEPTH_MAX, END, F32, F64, FALSE, FormatError, LIST, MAP, NEGATIVE, NONE, SOME, TEXT, TRUE, UNIT,
-    UNSIGNED,
+    UNSIGNED, UnknownFields,
 };
 
 type Decoded<T> = Result<T, FormatError>;
@@ -13,13 +13,28 @@ type Decoded<T> = Result<T, FormatError>;
 pub(super) struct Decoder<'b> {
     pub(super) rest: &'b [u8],
     pub(super) depth: usize,
+    pub(super) unknown: UnknownFields,
 }
 
 fn cut_off() -> FormatError {
     FormatError::new("the value is cut off")
 }
 
+/// Whether a value is zero, false, `None` or empty.
+fn is_empty(value: &[u8]) -> bool {
+    match value {
+        [0 | FALSE | NONE | UNIT] | [TEXT | BYTES, 0] | [LIST | MAP, END] => true,
+        [F32 | F64, number @ ..] => number.iter().all(|byte| *byte == 0),
+        _ => false,
+    }
+}
+
 impl<'b> Decoder<'b> {
+    #[inline]
+    pub(super) fn of(bytes: &'b [u8]) -> Decoder<'b> {
+        Decoder { rest: bytes, depth: 0, unknown: UnknownFields::Skip }
+    }
+
     #[inline]
     fn take<const N: usize>(&mut self) -> Decoded<[u8; N]> {
         let (first, rest) = self.rest.split_first_chunk().ok_or_else(cut_off)?;
@@ -29,7 +44,7 @@ impl<'b> Decoder<'b> {
 
     /// Takes the next byte if it is `tag`.
     #[inline]
-    fn takes(&mut self, tag: u8) -> bool {
+    pub(super) fn takes(&mut self, tag: u8) -> bool {
         self.rest.strip_prefix(&[tag]).map(|rest| self.rest = rest).is_some()
     }
 
@@ -126,10 +141,19 @@ impl<'b> Deserializer<'b> for &mut Decoder<'b> {
         }
     }
 
+    fn deserialize_ignored_any<V: Visitor<'b>>(self, visitor: V) -> Decoded<V::Value> {
+        let (before, unknown) = (self.rest, self.unknown);
+        let value = (&mut *self).deserialize_any(visitor)?;
+        if unknown == UnknownFields::SkipEmpty && !is_empty(&before[..before.len() - self.rest.len()]) {
+            return Err(FormatError::new("it has a value in a field that this version does not know"));
+        }
+        Ok(value)
+    }
+
     serde::forward_to_deserialize_any! {
         <V: Visitor<'b>>
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier ignored_any
+        tuple_struct map struct identifier
     }
 }
 

@@ -7,11 +7,14 @@ mod decoder;
 mod encoder;
 #[cfg(test)]
 mod tests;
+mod unordered;
 
 use std::fmt::Display;
 
 use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::unordered::are_alike;
 
 /// Smaller bytes stand for themselves, as numbers.
 const UNSIGNED: u8 = 240;
@@ -91,6 +94,14 @@ pub enum Format {
     Named,
 }
 
+/// What a reader does with a field that its type lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnknownFields {
+    Skip,
+    /// It skips only a value that is zero, false, `None` or empty, since it cannot know the field's default.
+    SkipEmpty,
+}
+
 impl Format {
     /// Appends a value.
     ///
@@ -108,7 +119,16 @@ impl Format {
     /// # Errors
     /// The bytes are not of this type.
     pub fn decode<'b, T: Deserialize<'b>>(self, bytes: &'b [u8]) -> Result<T, FormatError> {
-        let mut decoder = decoder::Decoder { rest: bytes, depth: 0 };
+        self.decode_with(bytes, UnknownFields::Skip)
+    }
+
+    /// [`Format::decode`] with a rule for unknown fields.
+    pub(crate) fn decode_with<'b, T: Deserialize<'b>>(
+        self,
+        bytes: &'b [u8],
+        unknown: UnknownFields,
+    ) -> Result<T, FormatError> {
+        let mut decoder = decoder::Decoder { unknown, ..decoder::Decoder::of(bytes) };
         let (value, rest) = match self {
             Format::Named => (T::deserialize(&mut decoder)?, decoder.rest),
             Format::Postcard => postcard::take_from_bytes(bytes).map_err(FormatError::of_postcard_reader)?,
@@ -120,5 +140,5 @@ impl Format {
 /// The string of bytes with which a named value begins, within any lists. The rest of the value is not read.
 pub(crate) fn first_bytes(value: &[u8]) -> Option<&[u8]> {
     let start = value.iter().position(|tag| !matches!(*tag, LIST | END))?;
-    decoder::Decoder { rest: value[start..].strip_prefix(&[BYTES])?, depth: 0 }.bytes().ok()
+    decoder::Decoder::of(value[start..].strip_prefix(&[BYTES])?).bytes().ok()
 }

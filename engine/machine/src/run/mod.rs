@@ -36,7 +36,7 @@ use crate::call::reply::{self, NoValue};
 use crate::call::request::{self, Logged, Query};
 use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
-use crate::format::{Format, FormatError};
+use crate::format::{Format, FormatError, UnknownFields};
 use crate::state::reserved::Reserved;
 use crate::state::{Cursors, DatedWrites, Dating, Growth, Keys, NotYet, Tx, View, Writes, next_revision};
 use audit::Audit;
@@ -235,7 +235,7 @@ impl<M: Machine> Runner<M> {
         versions::objection::<M>(self.version(versions), self.in_force(versions))
     }
 
-    /// Checks on a leader that every replica will be able to read a write. Returns whether it only takes data away.
+    /// Checks on a leader that every replica will be able to read a write whole. Returns whether it only takes data away.
     ///
     /// # Errors
     /// The reason why the write is refused.
@@ -248,7 +248,7 @@ impl<M: Machine> Runner<M> {
         if version != M::VERSION && logged.format == Format::Named {
             versions::read::<M>(M::VERSION, &logged)?; // the version may rise before the entry is stamped
         }
-        let command = versions::read::<M>(version, &logged)?;
+        let command = versions::read_whole::<M>(version, &logged)?;
         if M::needs_dating(&command) && !logged.is_dated {
             Err(foreign::<M>())
         } else {
@@ -395,7 +395,7 @@ impl<M: Machine> Runner<M> {
             self.head.history.page(keys, &self.tail, prefix, after, self.head.revision)
         };
         match Query::decode::<M>(query) {
-            Some(Query::Own(format, bytes)) => match format.decode(bytes) {
+            Some(Query::Own(format, bytes)) => match format.decode_with(bytes, UnknownFields::SkipEmpty) {
                 Ok(query) => {
                     let cursors = Cursors::new(keys);
                     let view = View::new(&cursors, self.version(versions));

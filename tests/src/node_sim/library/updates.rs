@@ -94,10 +94,15 @@ impl Programs {
         tries.find(|result| !result.as_ref().is_err_and(is_open)).unwrap_or(Err(ProposeError::Dead))
     }
 
-    /// Adds 10 with a tip of 1, which only version 2 knows. Returns the entry.
+    /// Adds 10, and under version 2 a tip of 1. Version 1 does not know tips, and must refuse one. Returns the entry.
     fn add(&mut self, machine: usize, version: u32, balance: &mut u64) -> Index {
-        *balance += if version == 1 { 10 } else { 11 };
-        let reply = self.send(machine, &NewCommand::Add { tip: 1, amount: 10 });
+        if version == 1 {
+            let reply = self.send(machine, &NewCommand::Add { tip: 1, amount: 10 });
+            self.script.claim(reply == Err(ProposeError::NotKnown), &format!("a new field gets {reply:?}"));
+        }
+        let tip = u64::from(version > 1);
+        *balance += 10 + tip;
+        let reply = self.send(machine, &NewCommand::Add { tip, amount: 10 });
         let is_right = reply.as_ref().is_ok_and(|reply| (reply.0, reply.1) == (version, *balance));
         self.script.claim(is_right, &format!("{reply:?} in place of version {version} and {balance}"));
         Index(reply.expect("just claimed").2)
