@@ -134,7 +134,8 @@ impl<C> Older<C> {
 /// The entry of the log that holds a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The entry's term and index. The index is the *revision* of its changes.
+    /// The entry's term, and in place of its index the *revision* of its changes. The two are equal until the
+    /// cluster is restored from a backup.
     pub id: EntryId,
     /// The time at which the leader accepted the command, in milliseconds since 1970. It never decreases.
     pub unix_ms: u64,

@@ -128,6 +128,8 @@ pub(crate) struct Watcher<M> {
     handle: Handle<M>,
     prefix: Vec<u8>,
     notes: Subscription,
+    /// The revision after which it has begun. The first note is a gap, so a leader checks it before any event.
+    after: u64,
     /// All changes up to this revision are given out, or `ready`.
     seen: u64,
     /// The notes cover the changes after this revision, and the history is asked for those before.
@@ -136,10 +138,18 @@ pub(crate) struct Watcher<M> {
 }
 
 impl<M: Machine> Watcher<M> {
-    pub(crate) fn new(handle: Handle<M>, mut prefix: Vec<u8>, seen: u64) -> Watcher<M> {
+    pub(crate) fn new(handle: Handle<M>, mut prefix: Vec<u8>, after: u64) -> Watcher<M> {
         prefix.truncate(KEY_BYTES_MAX + 1);
         let notes = handle.group().subscribe(&prefix);
-        Watcher { handle, prefix, notes, seen, goal: 0, ready: VecDeque::new() }
+        Watcher {
+            handle,
+            prefix,
+            notes,
+            after,
+            seen: after.min(u64::MAX - 1),
+            goal: 0,
+            ready: VecDeque::new(),
+        }
     }
 
     /// After an error: the revision up to which it has given out all changes.
@@ -175,6 +185,7 @@ impl<M: Machine> Watcher<M> {
 
     async fn catch_up(&mut self) -> Result<(), WatchError> {
         match self.handle.history(&self.prefix, self.seen).await {
+            Ok((present, _)) if present < self.after => return Err(WatchError::StillToCome { present }),
             Ok((_, page)) if self.seen < page.forgotten => {
                 return Err(WatchError::TooOld { from: page.forgotten });
             }

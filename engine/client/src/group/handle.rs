@@ -136,6 +136,7 @@ impl<M: Machine> Handle<M> {
     }
 
     /// The changes to the machine's keys with a prefix, after a revision. 0 stands for the beginning.
+    /// A revision that is still to come ends the stream with [`WatchError::StillToCome`](crate::WatchError).
     pub fn watch(&self, prefix: impl Into<Vec<u8>>, after: u64) -> Events {
         Events::new(self.clone(), prefix.into(), after)
     }

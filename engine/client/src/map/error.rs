@@ -32,6 +32,12 @@ pub enum MapError {
         /// The first revision that one can watch behind.
         from: u64,
     },
+    /// As [`WatchError::StillToCome`].
+    #[error("{}", WatchError::StillToCome { present: *present })]
+    StillToCome {
+        /// The highest revision so far.
+        present: u64,
+    },
     /// As [`WatchError::OtherCluster`].
     #[error("{}", WatchError::OtherCluster)]
     OtherCluster,
@@ -147,6 +153,7 @@ impl From<WatchError> for MapError {
     fn from(error: WatchError) -> MapError {
         match error {
             WatchError::TooOld { from } => MapError::TooOld { from },
+            WatchError::StillToCome { present } => MapError::StillToCome { present },
             WatchError::OtherCluster => MapError::OtherCluster,
             WatchError::Read(error) => MapError::Read(error),
         }

@@ -37,6 +37,8 @@ pub struct Watch {
 struct Seen {
     /// All up to this revision.
     revision: AtomicU64,
+    /// The revision after which the watch has begun, until [`Watch::changes`] has seen the map reach it. Then 0.
+    unchecked: AtomicU64,
     /// Once a growing map has split: those of each key up to its own.
     marks: Mutex<Marks>,
     /// The stream of [`Watch::changes`] in such a map. A new one for each call would let the quickest range win every time.
@@ -64,6 +66,18 @@ impl Seen {
         Eager::new(events.try_flatten_stream().boxed(), &tasks)
     }
 
+    /// Refuses a first revision that is still to come. The stream of a map that has split checks that itself.
+    async fn check_reached(&self, group: &Handle<MapMachine>) -> Result<(), MapError> {
+        let after @ 1.. = self.unchecked.load(Ordering::Relaxed) else { return Ok(()) };
+        match group.revision().await {
+            Ok(present) if present < after => return Err(MapError::StillToCome { present }),
+            Ok(_) | Err(QueryError::SeveralRanges | QueryError::Level(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.unchecked.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Takes the next item of such a stream.
     fn note(&self, prefix: &[u8], next: Option<Followed>) -> Result<Event, MapError> {
         let (event, marks) = match next.expect("it is not polled after its error") {
@@ -80,16 +94,20 @@ impl Seen {
 }
 
 impl Map {
-    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. A revision that is still to come is awaited.
-    /// In a map that is spread and does not grow, the prefix must lie within one range.
+    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. A revision that is still to come
+    /// gives [`MapError::StillToCome`]. In a map that is spread and does not grow, the prefix must lie within one range.
     pub fn watch(&self, prefix: impl Into<Vec<u8>>, after: u64) -> Watch {
         let prefix = prefix.into();
         // A range that begins within the prefix parts its keys.
         let is_parted =
             self.ranges().iter().any(|(first, _)| first.len() > prefix.len() && first.starts_with(&prefix));
         let group = if is_parted { Ok(self.ranges[0].1.clone()) } else { self.place(&prefix).cloned() };
-        let seen =
-            Arc::new(Seen { revision: after.into(), marks: Mutex::default(), of_ranges: Mutex::default() });
+        let seen = Arc::new(Seen {
+            revision: after.into(),
+            unchecked: after.into(),
+            marks: Mutex::default(),
+            of_ranges: Mutex::default(),
+        });
         let events = group.as_ref().ok().map(|group| seen.follow(group, &prefix, is_parted));
         Watch { group, prefix, seen, events, has_ended: false, is_parted }
     }
@@ -117,6 +135,7 @@ impl Watch {
             if is_parted && !Router::finds_growth(group.group()).await? {
                 return Err(MapError::SeveralRanges);
             }
+            seen.check_reached(&group).await?;
             match next_changes(&group, &prefix, &seen.revision).await {
                 Err(MapError::Read(QueryError::SeveralRanges)) => {
                     let next = std::future::poll_fn(|context| {

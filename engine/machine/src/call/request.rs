@@ -5,7 +5,7 @@ use super::reading::SnapshotQuery;
 use super::take;
 use crate::definition::Machine;
 use crate::format::{Format, FormatError, first_bytes};
-use crate::state::{Footprint, Marks, Span, number_of};
+use crate::state::{Footprint, Marks, Span, next_revision, number_of};
 
 const POSTCARD_COMMAND: u8 = 1;
 const POSTCARD_QUERY: u8 = 2;
@@ -17,6 +17,7 @@ const DATED_COMMAND: u8 = 7;
 const SNAPSHOT: u8 = 8;
 const RANGE_HISTORY: u8 = 9;
 const RECALL: u8 = 10;
+const RESTORE: u8 = 11;
 /// The bit in the kind of a command which says that it ends with its [`Place`].
 const NUMBERED: u8 = 32;
 const NUMBERED_COMMAND: u8 = COMMAND | NUMBERED;
@@ -140,6 +141,18 @@ pub fn footprint<M: Machine>(command: &M::Command, id: Option<Id<'_>>) -> Footpr
 /// Begins the entry that a leader writes of its own accord.
 pub(crate) fn tick<M: Machine>() -> Vec<u8> {
     header(TICK, tag_of::<M>())
+}
+
+/// Encodes the entry with which a restore at this time raises a group's revision. It needs feature level 5.
+#[doc(hidden)]
+pub fn restore(machine: &str, unix_ms: u64) -> Vec<u8> {
+    [&[RESTORE][..], &tag_of_name(machine), &next_revision(0, unix_ms).to_le_bytes()].concat()
+}
+
+/// The revision in such an entry.
+pub(crate) fn as_restore<M: Machine>(bytes: &[u8]) -> Option<u64> {
+    let revision = bytes.strip_prefix(&[RESTORE])?.strip_prefix(&tag_of::<M>())?;
+    revision.try_into().ok().map(u64::from_le_bytes)
 }
 
 /// Begins a named command for the machine of this name.

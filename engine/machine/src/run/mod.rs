@@ -8,6 +8,7 @@
 //! | `timers.rs` | the timers that a tick fires |
 //! | `history.rs` | the last changes, for watches that catch up |
 //! | `stored_history.rs` | the form of those in the store |
+//! | `restoring.rs` | the jump of the revisions at a restore |
 //! | `audit.rs` | the running hash of all writes, which replicas compare |
 //! | `growing.rs` | the cutovers and the history of a range of a growing map |
 //! | `departure.rs` | the history that the keys of such a range take along |
@@ -22,6 +23,7 @@ pub mod growing;
 mod history;
 mod ids;
 mod lanes;
+mod restoring;
 mod stored_history;
 mod timers;
 mod versions;
@@ -59,8 +61,11 @@ struct Head {
     unix_ms: u64,
     /// The highest version of an entry. `None`: all entries so far are postcard, and nothing below is in use.
     version: Option<u32>,
-    /// The index of the last entry. A range of a growing map has [the revision](next_revision) of its last command instead.
+    /// The index of the last entry plus `jump`. A range of a growing map has [the revision](next_revision) of its last command instead.
     revision: u64,
+    /// The distance by which [restores](restoring) have moved the revisions ahead of the indexes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    jump: Option<u64>,
     /// No timer has a smaller key. `None`: no timer is set.
     next_timer: Option<Arc<[u8]>>,
     /// A tick of this time was skipped, and its timers have not all fired since. They fire only in a tick that its leader has tried.
@@ -277,8 +282,8 @@ impl<M: Machine> Runner<M> {
             self.audit.encode_hashes(&mut tick);
             tick
         };
-        let (tick, next) =
-            (encode(b""), EntryId { index: raft::Index(self.head.revision + 1), ..EntryId::default() });
+        let index = raft::Index(self.head.revision - self.head.jump.unwrap_or(0) + 1);
+        let (tick, next) = (encode(b""), EntryId { index, ..EntryId::default() });
         let Some(skipped_ms) = self.head.skipped_ms else { return tick };
         match self.run(keys, next, &tick, versions) {
             Err(Halt::Timer { unix_ms, name, .. }) if unix_ms <= skipped_ms => {
@@ -319,7 +324,10 @@ impl<M: Machine> Runner<M> {
         bytes: &'b [u8],
         versions: Versions,
     ) -> Result<Effect<'b>, Halt> {
-        let logged = Logged::decode::<M>(bytes).ok_or_else(foreign::<M>)?;
+        let Some(logged) = Logged::decode::<M>(bytes) else {
+            let revision = request::as_restore::<M>(bytes).ok_or_else(foreign::<M>)?;
+            return Ok(self.run_restore(id.index.0, revision, versions));
+        };
         let written_as = logged.version.unwrap_or(versions.first);
         let mut head = self.head.after(id.index.0, &logged);
         head.revision = common.filter(|common| *common > self.head.revision).unwrap_or(head.revision);
@@ -464,7 +472,7 @@ impl Head {
     fn after(&self, index: u64, logged: &Logged<'_>) -> Head {
         let (unix_ms, version) = (self.unix_ms.max(logged.unix_ms), self.version.max(logged.version));
         let revision = match self.growth {
-            None => index,
+            None => index.saturating_add(self.jump.unwrap_or(0)),
             Some(_) if logged.is_tick => self.revision,
             Some(_) => next_revision(self.revision, unix_ms),
         };

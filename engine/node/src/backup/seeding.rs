@@ -1,10 +1,10 @@
 //! Makes the data directory of a new cluster's only node from a [`Source`]. It needs no machine: the files are copied, and the
-//! entries keep their indexes, so revisions and ids go on from where they were.
+//! entries keep their indexes, so they have the same effects again. An entry behind them raises the revisions.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use machine::call::token_floor;
+use machine::call::{request, token_floor};
 use net::steps::TransactionId;
 use raft::{Config, EntryKind, EntrySpec, GroupId, HardState, NodeId};
 use raftlog::Log;
@@ -46,7 +46,15 @@ fn check_groups(source: &Source) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// The groups that have anything. Each of a map gets the floor of its tokens, and group 0 the table of a growing one.
+/// The entries with which a restore ends the log of each group: the jump of a `Machine`'s revisions, and the
+/// floor of a map's tokens. Only a `Machine` names its first version.
+fn closing_entries(machine: &MachineId) -> Vec<Vec<u8>> {
+    let (is_map, unix_ms) = (machine.name == token_floor::MACHINE, crate::base::clock::wall_ms());
+    let jump = (is_map || machine.first.is_some()).then(|| request::restore(&machine.name, unix_ms));
+    jump.into_iter().chain(is_map.then(|| token_floor::entry(unix_ms))).collect()
+}
+
+/// The groups that have anything, with their closing entries. Group 0 gets the table of a growing map.
 fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
     let mut groups = std::mem::take(&mut source.groups);
     let missing =
@@ -59,10 +67,9 @@ fn take_groups(source: &mut Source) -> Vec<SourceGroup> {
             .map(|id| SourceGroup::of_files(id, raft::EntryId::ZERO, PathBuf::new(), Vec::new())),
     );
     // A node finishes its transactions itself.
-    let is_map = source.machine.as_ref().is_some_and(|machine| machine.name == token_floor::MACHINE);
-    let floor = is_map.then(|| token_floor::entry(crate::base::clock::wall_ms()));
-    groups.iter_mut().for_each(|group| group.due = Vec::from_iter(floor.clone()));
-    groups.retain(|group| group.last().index.0 > 0 || is_map);
+    let closing = source.machine.as_ref().map(closing_entries).unwrap_or_default();
+    groups.iter_mut().for_each(|group| group.due.clone_from(&closing));
+    groups.retain(|group| group.last().index.0 > 0 || !closing.is_empty());
     for (group, table) in groups.iter_mut().zip(source.table.iter().filter(|table| table.has_grown()).cycle())
     {
         // The move that was under way has ended with its cluster, so what it has brought goes.

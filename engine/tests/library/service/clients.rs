@@ -267,12 +267,8 @@ fn a_lock_does_not_outlive_a_restore_and_later_tokens_are_higher() {
     drop(first);
     let _second = builder("second").restore_from(backup).start(Map::machine).unwrap();
     assert_eq!(map.page(.., 9).wait(), Ok(Vec::new()));
-    // The new lease gets the id of the old one, at its second attempt.
-    while map.revision().wait().unwrap() + 2 < old.lease().id() {
-        map.put("k", "").wait().unwrap();
-    }
     let new = map.lock("M", 10 * PATIENCE).wait().unwrap();
-    assert!(new.lease().id() == old.lease().id() && new.token() > 1 << 50);
+    assert!(new.lease().id() > old.lease().id() && new.token() > 1 << 50);
     let holds = |lock| map.commit(ringraft::Batch::new().require_lock(lock).put("k", "")).wait().unwrap();
     assert!(holds(&new) && !holds(&old));
     assert_eq!(map.put_leased("late", "", &saved).wait(), Err(MapError::LeaseLost));

@@ -7,6 +7,7 @@ mod guide;
 mod long_work;
 mod operations;
 mod relay;
+mod revisions;
 mod spread;
 mod third_release;
 mod timers;

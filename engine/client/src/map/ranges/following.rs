@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll, StreamExt};
+use futures_util::stream::{self, AbortHandle, BoxStream, FuturesUnordered, SelectAll, StreamExt};
 use machine::call::changes::{RangePage, unseen, within};
 use machine::call::{reply, request};
 use machine::{FormatError, Marks, Prefix, Span};
@@ -31,27 +31,68 @@ pub(in crate::map) fn follow(
     let (map, prefix, tasks, mut marks) = (map.clone(), prefix.to_vec(), map.group().tasks(), marks.clone());
     let whole = marks.is_zero().then(|| Watcher::new(map.clone(), own(&prefix), after));
     marks.raise(&Span::ALL, after);
-    let state = (whole, None::<Followers>, map, prefix, marks);
-    let events = stream::unfold(state, async |(mut whole, mut ranges, map, prefix, mut marks)| {
+    let state = (whole, None::<Followers>, map, prefix, after, marks);
+    let events = stream::unfold(state, async |(mut whole, mut ranges, map, prefix, after, mut marks)| {
         let next = loop {
             match (&mut whole, &mut ranges, map.group().link_as::<Router>()) {
                 (Some(watcher), ..) => match watcher.next().await {
                     Err(WatchError::Read(QueryError::SeveralRanges)) => {
                         marks.raise(&Span::ALL, watcher.seen())
                     }
+                    // The home has answered for the keys of locks, and the revision may be that of another range.
+                    Err(WatchError::StillToCome { .. }) if Router::has_grown(map.group()) => {}
                     next => break next.map(|event| (event, None)),
                 },
                 (_, Some(followers), _) => break followers.next().await,
                 (_, _, Some(router)) => {
-                    ranges = Some(Followers::new(router.clone(), &prefix, std::mem::take(&mut marks)))
+                    ranges = Some(Followers::new(router.clone(), &prefix, std::mem::take(&mut marks)));
+                    if let Err(error) = check_reached(router, &prefix, after).await {
+                        break Err(error);
+                    }
                 }
                 (_, _, None) => break Err(WatchError::OtherCluster),
             }
             whole = None;
         };
-        Some((next, (whole, ranges, map, prefix, marks)))
+        Some((next, (whole, ranges, map, prefix, after, marks)))
     });
     Eager::new(events.boxed(), &tasks)
+}
+
+/// Refuses a revision that no range has reached. An idle range lags behind the revisions of the others.
+async fn check_reached(router: &Router, prefix: &[u8], revision: u64) -> Result<(), WatchError> {
+    loop {
+        match highest_revision(router, prefix, revision).await {
+            Ok(present) if present < revision => return Err(WatchError::StillToCome { present }),
+            Ok(_) => return Ok(()),
+            Err(error) if error.is_retryable() => router.tasks().back_off().await,
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// The highest revision of all ranges, or the first one that is `enough`. The range of `key` is asked first.
+async fn highest_revision(router: &Router, key: &[u8], enough: u64) -> Result<u64, QueryError> {
+    let (routes, mut highest, mut failure) = (router.routes(), 0_u64, None);
+    let ask = |route: Route| {
+        let (router, query) = (router.clone(), request::history::<MapMachine>(b"", u64::MAX));
+        async move {
+            match router.ask_for_bytes(Ok(route), query).await? {
+                Some(answer) => Ok(reply::open(&answer).map_err(no_answer)?.0),
+                None => router.await_change(route).await.and(Err(QueryError::Unavailable)),
+            }
+        }
+    };
+    let own = routes.of(key);
+    for round in [vec![own], Vec::from_iter(routes.all().filter(|route| *route != own))] {
+        let mut answers = FuturesUnordered::from_iter(round.into_iter().map(&ask));
+        while highest < enough
+            && let Some(answer) = answers.next().await
+        {
+            answer.map_or_else(|error| failure = Some(error), |revision| highest = highest.max(revision));
+        }
+    }
+    failure.filter(|_| highest < enough).map_or(Ok(highest), Err)
 }
 
 /// What a follower has found.
