@@ -23,7 +23,7 @@ use crate::process::streams;
 use fetch::FetchError;
 use net::ranges::{GroupRange, RangeVersion};
 use node::backup::catalog::{Catalog, Group, gaps, slots_text};
-use node::backup::{SLOTS_HAVE_MOVED, prepare};
+use node::backup::{SLOTS_HAVE_MOVED, check_spread_map, prepare};
 use node::base::address::without_login;
 use tool::terminal::exit::{Exit, Failure};
 use tool::terminal::quantity::{self, grouped};
@@ -207,6 +207,7 @@ fn take_groups(
         map,
         ..Catalog::new(cluster, machine.map(|machine| machine.id), began, groups)
     };
+    check_spread_map(&catalog, out)?;
     catalog.write(out).map_err(|error| failed(error, out))?;
     Ok(catalog)
 }

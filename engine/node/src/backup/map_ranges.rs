@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::path::Path;
 
 use machine::call::token_floor;
 use net::ranges::RangeVersion;
@@ -11,6 +12,7 @@ use runtime::ReadDisk;
 use snapshot::Merge;
 
 use super::BackupError;
+use super::catalog::Catalog;
 use super::group::{SourceGroup, entries};
 use super::reading::damaged;
 use super::source::Source;
@@ -81,6 +83,11 @@ impl Outline {
         Ok(outline)
     }
 
+    /// Whether it is a range, or is about to become one. It is then of no use without the table.
+    fn needs_table(&self) -> bool {
+        self.version != RangeVersion::FIRST || self.ledger.prepared().next().is_some()
+    }
+
     /// Whether it has a prepared transaction that changes its range, or that only a group outside of a table could decide.
     fn is_undecided(&self, table: &Table) -> bool {
         self.ledger.records().values().filter(|record| record.state == State::Prepared).any(|record| {
@@ -88,6 +95,24 @@ impl Outline {
                 || !decode_groups(&record.groups).into_iter().all(|group| table.has(group))
         })
     }
+}
+
+/// Refuses the files in `dir` if they were saved as a spread map while its groups [became ranges](crate::moves::adopt).
+/// Until they do, a map whose boundaries are stated is saved and restored as any spread map.
+///
+/// # Errors
+/// [`BackupError::Unavailable`] for that, or the error of a file.
+pub fn check_spread_map(catalog: &Catalog, dir: &Path) -> Result<(), BackupError> {
+    let is_map = catalog.machine.as_ref().is_some_and(|machine| machine.name == token_floor::MACHINE);
+    for group in catalog.groups.iter().filter(|_| is_map && catalog.map.is_none()) {
+        let files = group.references().map_err(damaged)?;
+        if Outline::of(&SourceGroup::of_files(group.id, group.entry(), group.dir(dir), files))?.needs_table()
+        {
+            let cause = "the spread map has begun to grow during the backup: take it again";
+            return Err(BackupError::Unavailable(cause.to_owned()));
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the replicas of a map's ranges, and refuses them unless each has just the keys that the table says. A check takes what there is.
@@ -99,13 +124,11 @@ pub(super) fn fit(
     }
     let notes = String::from_iter(notes.iter().map(|note| format!("; {note}")));
     let Some(table) = table else {
-        // Only a reader that salvages goes on without a table that is damaged.
-        let is_range =
-            |group: &SourceGroup| Outline::of(group).is_ok_and(|own| own.version != RangeVersion::FIRST);
-        return match reading.salvages && groups.iter().any(is_range) {
-            true => {
-                Err(damaged(format!("the map has split, and no source has the table of its ranges{notes}")))
-            }
+        // The table is damaged, or the node has stopped just as a spread map began to grow.
+        return match groups.iter().any(|group| Outline::of(group).is_ok_and(|own| own.needs_table())) {
+            true => Err(damaged(format!(
+                "the map has begun to grow, and no source has the table of its ranges{notes}"
+            ))),
             false => Ok(()),
         };
     };

@@ -26,6 +26,7 @@ use std::time::Duration;
 use runtime::ReadDisk;
 use snapshot::{FileReference, FileStream};
 
+pub use map_ranges::check_spread_map;
 pub use seeding::seed;
 
 /// Why a backup was not made, or not restored.

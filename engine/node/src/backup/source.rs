@@ -78,10 +78,12 @@ impl Offer {
         let group_count = founded.unwrap_or_else(|| groups.iter().map(|group| group.id).max().unwrap_or(0));
         Ok(Offer {
             name: "backup".to_owned(),
+            // Stating the boundaries of a spread map changes its table, and moves nothing.
+            has_moved_slots: has_moved_slots && machine.is_none(),
             cluster,
             machine,
             group_count,
-            has_moved_slots: has_moved_slots && table.is_none(),
+
             table,
             groups,
             ..Offer::default()

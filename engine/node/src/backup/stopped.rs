@@ -114,7 +114,8 @@ impl Offer {
         });
         let of_slots = offer.groups.iter().filter(|_| offer.table.is_none());
         offer.group_count = of_slots.map(|group| group.id).fold(identity.groups, u32::max);
-        offer.has_moved_slots = table.is_some_and(|table| table.version > 0) && offer.table.is_none()
+        offer.has_moved_slots = table.is_some_and(|table| table.version > 0 && table.stated.is_none())
+            && offer.table.is_none()
             || offer.group_count > identity.groups;
         let founded = SlotMap::new(u16::try_from(identity.groups).map_err(damaged)?);
         for group in &mut offer.groups {

@@ -74,7 +74,7 @@ async fn attempt(link: &Link, stated: &Bounds, fitting: Fitting) -> Result<(), T
             runtime::mark!("growing.unfit");
             tracing::warn!(
                 group = %granted.group,
-                "the spread map cannot begin to grow, and takes no backup, until this group has no lease and no key of another range"
+                "the spread map cannot begin to grow until this group has no lease and no key of another range"
             );
             link.begin_anew();
             link.sleep(UNFIT_PAUSE).await;

@@ -14,8 +14,8 @@ use snapshot::transfer::{FilesAsk, READ_BYTES_MAX};
 
 use crate::backup::catalog::{self, Catalog, MapRanges};
 use crate::backup::{
-    BackupError, SLOTS_HAVE_MOVED, create_dir, create_file, disk_failed, pause_after, prepare, setup, sync,
-    verify_file,
+    BackupError, SLOTS_HAVE_MOVED, check_spread_map, create_dir, create_file, disk_failed, pause_after,
+    prepare, setup, sync, verify_file,
 };
 use crate::data_dir::ClusterId;
 use crate::directory::Directory;
@@ -77,20 +77,14 @@ impl Backup<'_> {
             setup::write(out, &directory.access.valid().setup.encode())?;
         }
         let catalog = Catalog::new(cluster.to_string(), machine, began, groups);
-        Catalog { has_moved_slots: directory.table().version > 0, map, ..catalog }
-            .write(out)
-            .map_err(disk_failed(out))
+        let catalog = Catalog { has_moved_slots: directory.table().version > 0, map, ..catalog };
+        check_spread_map(&catalog, out)?;
+        catalog.write(out).map_err(disk_failed(out))
     }
 
     /// The ranges of a growing map at a moment. `before` is the table from before that.
     fn ranges_of(&self, before: &Table, moment: &[GroupMoment]) -> Result<Option<MapRanges>, BackupError> {
         let table = self.directory.table();
-        if before.stated.is_some() || table.stated.is_some() {
-            return Err(BackupError::Unavailable(
-                "the spread map is about to grow; if that lasts, `Engine::grow_spread_map` names the cause"
-                    .to_owned(),
-            ));
-        }
         let Some(bounds) = &table.bounds else { return Ok(None) };
         let saved = match moment {
             [] if before.has_grown() || before.ranges.has_several() => {

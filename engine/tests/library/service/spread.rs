@@ -140,3 +140,37 @@ fn a_spread_map_loads_keys_of_all_groups_together_and_grows_right_after_a_restor
     assert_eq!(wait(engine.grow_spread_map(&map)), Ok(()));
     assert_eq!(map.page("a".., 9999).wait().unwrap().len(), 2000);
 }
+
+#[test]
+fn a_spread_map_that_cannot_begin_to_grow_is_backed_up_and_restored() {
+    let (dir, [peer, client]) = (tempfile::tempdir().unwrap(), addresses());
+    let builder = |name: &str| node(1, &dir.path().join(name), &[peer]).groups(3);
+    // The call waits as long as the deadline for the map to grow.
+    let settings = builder("old").client(client).password("a password").deadline(Duration::from_secs(10));
+    let engine = settings.start(Map::machine).unwrap();
+    until(|| engine.level() == ringraft::Level::NEWEST);
+    let first = |engine: &Engine| Map::new(ready(engine).group(1).unwrap());
+    let map = spread(|id| ready(&engine).group(id), "m");
+    wait(map.load([("a", ""), ("z", "")])).unwrap();
+    // The stray key comes behind the call's question to group 1.
+    let mut growing = Box::pin(engine.grow_spread_map(&map));
+    assert!(futures_util::FutureExt::now_or_never(&mut growing).is_none());
+    Map::new(engine.group(1).unwrap()).put("stray", "").wait().unwrap();
+    assert_says(wait(growing), "came during the call");
+
+    wait(engine.backup(dir.path().join("backup"))).unwrap();
+    #[cfg(feature = "cli")]
+    tool(dir.path(), &format!("backup --out of-the-tool --target {client}")).unwrap();
+    engine.shutdown().unwrap();
+    let sources = ["backup", "old/node-1"].into_iter().chain(cfg!(feature = "cli").then_some("of-the-tool"));
+    for (number, source) in sources.enumerate() {
+        let engine = builder(&number.to_string()).restore_from(dir.path().join(source)).start(Map::machine);
+        let engine = engine.unwrap();
+        let map = spread(|id| ready(&engine).group(id), "m");
+        assert_eq!((keys(&map), first(&engine).get("stray").wait()), ("az".into(), Ok(Some(vec![]))));
+        first(&engine).delete("stray").wait().unwrap();
+        assert_eq!(wait(engine.grow_spread_map(&map)), Ok(()));
+        assert_eq!(map.commit(Batch::new().put("b", "").put("y", "")).wait(), Ok(true));
+        assert_eq!(keys(&map), "abyz");
+    }
+}
