@@ -15,7 +15,7 @@ use client::map::Coordination;
 use machine::call::changes::News;
 use node::app::{Changes, Events, Fed, ReadSnapshots};
 use node::base::io::{Action, Input};
-use node::directory::Directory;
+use node::directory::{Directory, Lapse};
 use node::members::Table;
 use node::ordered::Chores;
 use node::request::files::MOMENT_QUESTION;
@@ -91,8 +91,9 @@ impl Port {
     }
 
     /// Has the leaders of a growing map push the changes that this node watches as a guest. Until they do, the watchers ask them at each
-    /// tick, as do those of a replica that has stopped, and of a program's own wrapper of a machine.
+    /// tick, as do those of a replica that has stopped or is behind, and of a program's own wrapper of a machine.
     fn serve_watchers(&mut self) {
+        let lapses = self.asking.directory.lapses();
         for (group, hub) in Vec::from_iter(self.hubs()) {
             let directory = &self.asking.directory;
             let wants_push = directory.has_growing_map.load(Ordering::Relaxed)
@@ -102,7 +103,8 @@ impl Port {
             if !wants_push {
                 self.pushed.remove(&group);
             }
-            if !applies(directory, group) && !self.pushed.contains(&group) {
+            let is_served = applies(directory, group) || self.pushed.contains(&group);
+            if !is_served || lapses.get(&group) == Some(&Lapse::Behind) {
                 publish_gap(&hub);
             }
         }

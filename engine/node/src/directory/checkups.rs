@@ -19,12 +19,16 @@ impl Fitness {
 
     /// Whether leaderships leave the node for a fitter one.
     pub(crate) fn is_avoided(self) -> bool {
-        self == Fitness::Reluctant || self.is_sick()
+        matches!(self, Fitness::Reluctant | Fitness::Behind) || self.is_sick()
     }
 
     /// The same without its details, for comparing nodes.
     pub(crate) fn grade(self) -> Fitness {
-        if let Fitness::CutFrom(_) = self { Fitness::CutFrom(NodeId(0)) } else { self }
+        match self {
+            Fitness::CutFrom(_) => Fitness::CutFrom(NodeId(0)),
+            Fitness::Behind => Fitness::Slow,
+            other => other,
+        }
     }
 }
 
@@ -39,6 +43,7 @@ impl fmt::Display for Fitness {
             Fitness::CutFrom(node) => write!(out, "has a broken link to node {node}"),
             Fitness::Stalled => out.write_str(super::beats::STALLED),
             Fitness::Away => out.write_str("is away"),
+            Fitness::Behind => out.write_str("has fallen behind"),
         }
     }
 }
@@ -137,7 +142,10 @@ impl Checkups {
         let is_cause = |node| self.cut_from(node).count() > 1;
         let counts = |end: NodeId| is_cause(node) || !is_cause(end);
         let told = if matches!(told, Fitness::CutFrom(end) if !counts(end)) { Fitness::Well } else { told };
-        self.cut_from(node).find(|end| counts(*end)).map_or(told, |end| told.max(Fitness::CutFrom(end)))
+        let worse = |end| {
+            if told == Fitness::Behind { Fitness::CutFrom(end) } else { told.max(Fitness::CutFrom(end)) }
+        };
+        self.cut_from(node).find(|end| counts(*end)).map_or(told, worse)
     }
 
     /// The heard nodes that tell of a broken link to a node.
@@ -170,12 +178,30 @@ impl Directory {
 
     /// The numbers of a group's voters that this node hears, and of all of them.
     fn voters_heard(&self, group: GroupId) -> (usize, usize) {
+        self.count_voters(group, Checkups::hears)
+    }
+
+    /// The numbers of a group's voters that `counts` selects, and of all of them.
+    fn count_voters(&self, group: GroupId, counts: impl Fn(&Checkups, NodeId) -> bool) -> (usize, usize) {
         let (table, members, checkups) = (self.table(), self.groups.members(group), self.checkups());
         // A guest that has heard no leader since its start knows only the founders.
         let holders =
             table.placing.of(group).filter(|holders| group != GroupId(0) && !holders.has(self.node));
         let voters = holders.map_or(&members.config.voters[..], |holders| &holders.voters);
-        (voters.iter().filter(|voter| checkups.hears(**voter)).count(), voters.len())
+        (voters.iter().filter(|voter| counts(&checkups, **voter)).count(), voters.len())
+    }
+
+    /// Whether a quorum of a group is heard by this node, or by the nodes that it hears.
+    pub(crate) fn has_running_quorum(&self, group: GroupId) -> bool {
+        let runs = |checkups: &Checkups, voter| checkups.hears(voter) || checkups.is_heard_elsewhere(voter);
+        matches!(self.count_voters(group, runs), (running, all) if running > all / 2)
+    }
+
+    /// Whether the link between `node` and another node that this one hears is down in either direction.
+    pub fn has_broken_link(&self, node: NodeId) -> bool {
+        let checkups = self.checkups();
+        let misses = |one: NodeId, other: NodeId| checkups.others.get(&one).is_some_and(|told| !told.heard.contains(&other));
+        checkups.own.heard.iter().any(|&other| other != node && (misses(other, node) || misses(node, other)))
     }
 
     /// Whether this node hears a quorum of a group, or its leader on another node.

@@ -295,6 +295,11 @@ impl GroupTable {
             .map_or(Index::ZERO, |line| line.lag.heard().max(Index(line.last.load(Ordering::Relaxed))))
     }
 
+    /// The newest term of `group` that this node knows.
+    pub fn term(&self, group: GroupId) -> Term {
+        self.get(group).map_or(Term(0), |facts| facts.term)
+    }
+
     /// When this node has last led `group`.
     pub(super) fn led_until(&self, group: GroupId) -> Option<Time> {
         Some(Time(self.line(group)?.led_until.load(Ordering::Relaxed))).filter(|until| until.0 > 0)

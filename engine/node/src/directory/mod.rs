@@ -9,6 +9,7 @@ pub(crate) mod dataset;
 pub(crate) mod extraction;
 mod groups;
 mod lag;
+mod lapses;
 mod latest_time;
 mod machine;
 pub mod metering;
@@ -37,6 +38,7 @@ use crate::metrics::ShardMetrics;
 pub use alone::Contact;
 use extraction::Extraction;
 use groups::GroupTable;
+pub use lapses::Lapse;
 pub use machine::MachineFacts;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
@@ -62,6 +64,7 @@ pub struct Directory {
     pub(crate) stops: Stops,
     pub(crate) latest_time: latest_time::LatestTime,
     streak: alone::Streak,
+    lapses: lapses::Lapses,
     checkups: Mutex<checkups::Checkups>,
     scans: Mutex<scans::Scans>,
     seats: Mutex<seats::Seats>,
@@ -124,6 +127,7 @@ impl Directory {
             stops: Stops::default(),
             latest_time: latest_time::LatestTime::default(),
             streak: alone::Streak::default(),
+            lapses: lapses::Lapses::default(),
             checkups: Mutex::new(checkups::Checkups::new(node)),
             extraction: Mutex::default(),
             scans: Mutex::default(),

@@ -12,7 +12,7 @@ pub(crate) struct Poll {
     pub(crate) group: GroupId,
     pub(crate) after: Index,
     pub(crate) changes: Changes,
-    /// The guest has had no portion yet.
+    /// The guest has had no portion yet, or wants one at once.
     pub(crate) wants_state: bool,
 }
 

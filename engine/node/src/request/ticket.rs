@@ -50,6 +50,8 @@ pub enum Purpose {
     Departure(GroupId),
     /// It counts the replicas that have a client's writes. The client's command may have ended without it.
     Replicas,
+    /// It tells how far the events of this group must be delivered before some connections go on.
+    CatchUp(GroupId),
     /// It answers a remote program's command of this many bytes.
     Command(u32),
     /// It answers a remote program's query.

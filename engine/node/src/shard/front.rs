@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::slot::Redirect;
-use raft::{GroupId, NodeId, Time};
+use raft::{GroupId, Index, NodeId, Time};
 use runtime::SocketId;
 
 use super::groups::Groups;
@@ -315,6 +315,17 @@ impl Host<'_> {
         let raft = self.groups[number].raft_mut();
         raft.tell_commit(selects);
         self.peers.queue_messages(number, group, raft);
+    }
+
+    /// The entry up to which this front has had the events of a group of its shard, if that is known.
+    pub fn delivered(&self, group: GroupId) -> Option<Index> {
+        self.groups.delivered(group)
+    }
+
+    /// Has [`Host::delivered`] follow the leader without a pause. True: the next turn has a frame to send for
+    /// that.
+    pub fn hasten_delivery(&mut self, group: GroupId) -> bool {
+        self.groups.hasten_delivery(self.turn, self.peers, group)
     }
 
     /// Has this turn take the events of a group's replica, even if that is idle.

@@ -654,6 +654,7 @@ impl<D: Disk> Shard<D> {
         groups.post_shares(turn, peers, !log.is_disk_full());
         groups.review_room(turn, peers, log.is_disk_full());
         groups.review_holding(turn, log, peers);
+        groups.review_delivery(turn);
         while let Some(replica) = store.destroy_retired(turn, log, groups) {
             peers.forget_replica(replica);
         }

@@ -19,6 +19,9 @@ pub enum Class {
     TypeChanged = b'c',
 }
 
+/// The beginning of the name of each channel with events.
+pub(crate) const CHANNEL_PREFIX: &str = "__key";
+
 /// The setting `notify-keyspace-events`: a bit for each letter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Events(pub u16);
@@ -63,7 +66,7 @@ impl Events {
         let ways = [(b'K', "space", key, name.as_bytes()), (b'E', "event", name.as_bytes(), key)];
         let ways = ways.into_iter().filter(move |(letter, ..)| self.has(*letter));
         ways.map(move |(_, way, end, message)| {
-            ([format!("__key{way}@{db}__:").as_bytes(), end].concat(), message)
+            ([format!("{CHANNEL_PREFIX}{way}@{db}__:").as_bytes(), end].concat(), message)
         })
     }
 }

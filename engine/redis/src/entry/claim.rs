@@ -20,7 +20,9 @@ impl Command<'_> {
     pub fn claim(&self) -> Option<Claim> {
         let mut claim = Claim { is_shared: !self.is_write() && !self.is_run(), ..Claim::default() };
         match self {
-            Command::Unwatch { .. } | Command::Stage(_) | Command::Shift { .. } => return None,
+            Command::Unwatch { .. } | Command::Stage(_) | Command::Shift { .. } | Command::Answer { .. } => {
+                return None;
+            }
             Command::Wait(wait) if !matches!(wait.step, WaiterAction::Attempt(..)) => return None,
             Command::Run(call) if call.is_named("script") => return None,
             Command::Flush

@@ -1,6 +1,7 @@
 //! What all shards of all nodes are told or asked, and its bytes. Scripts and connections send it.
 
 use super::users::Denied;
+use crate::base::events::CHANNEL_PREFIX;
 use crate::base::pack::{Pack, put_number};
 use crate::entry::codec::Reader;
 
@@ -23,6 +24,18 @@ impl Sort {
     /// The sort of this number.
     pub fn from_byte(byte: u8) -> Option<Sort> {
         [Sort::Channel, Sort::Pattern, Sort::Shard].into_iter().find(|sort| *sort as u8 == byte)
+    }
+
+    /// Whether a subscription to this name may get keyspace events. A pattern is judged by its literal
+    /// beginning.
+    pub fn may_bring_events(self, name: &[u8]) -> bool {
+        let prefix = CHANNEL_PREFIX.as_bytes();
+        let wildcard = name.iter().take(prefix.len()).position(|byte| b"*?[\\".contains(byte));
+        match (self, wildcard) {
+            (Sort::Shard, _) => false,
+            (Sort::Pattern, Some(at)) => prefix.starts_with(&name[..at]),
+            _ => name.starts_with(prefix),
+        }
     }
 
     /// What clients are told of a message, of a subscription and of its end.

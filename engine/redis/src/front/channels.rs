@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use net::resp::{Proto, reply};
 
+use crate::base::events::CHANNEL_PREFIX;
 use crate::base::{glob, proto};
 use crate::exec::broadcast::{Broadcast, Sort};
 
@@ -36,6 +37,13 @@ impl Subscriptions {
     /// How many of a sort count together: channels and patterns, or those of SPUBLISH.
     pub(crate) fn count(&self, sort: Sort) -> usize {
         if sort == Sort::Shard { self.to_shards } else { self.all.len() - self.to_shards }
+    }
+
+    /// Whether any of them may get keyspace events.
+    pub(crate) fn may_bring_events(&self) -> bool {
+        let first_channel = self.all.range((Sort::Channel, Vec::from(CHANNEL_PREFIX))..).take(1);
+        let patterns = self.all.range((Sort::Pattern, Vec::new())..(Sort::Shard, Vec::new()));
+        first_channel.chain(patterns).any(|(sort, name)| sort.may_bring_events(name))
     }
 
     pub(crate) fn names(&self, sort: Sort) -> Vec<Vec<u8>> {
@@ -304,6 +312,26 @@ mod tests {
         SubscriberCounts::total(&counts.encode(), &mut out).unwrap();
         SubscriberCounts::number(&counts.encode(), &mut out).unwrap();
         assert_eq!(out, b":10\r\n:3\r\n");
+    }
+
+    #[test]
+    fn only_names_that_can_begin_like_an_event_channel_may_bring_events() {
+        let may_bring = |sort, name: &str| {
+            let mut subscriptions = Subscriptions::default();
+            ["News", "news"]
+                .iter()
+                .for_each(|other| subscriptions.change(Sort::Channel, other.as_bytes(), true));
+            subscriptions.change(sort, name.as_bytes(), true);
+            subscriptions.may_bring_events()
+        };
+        for pattern in ["*", "*:set", "__k?y*", "[_]_key*", "\\__key*", "__keyspace@0__:k"] {
+            assert!(may_bring(Sort::Pattern, pattern), "{pattern}");
+        }
+        for pattern in ["", "news*", "__k", "__redis__:*"] {
+            assert!(!may_bring(Sort::Pattern, pattern), "{pattern}");
+        }
+        assert!(may_bring(Sort::Channel, "__keyevent@0__:set") && !may_bring(Sort::Channel, "*"));
+        assert!(!may_bring(Sort::Shard, "__keyevent@0__:set"));
     }
 
     proptest! {

@@ -214,6 +214,11 @@ impl Session {
         !self.subscriptions.is_empty()
     }
 
+    /// Whether it has a subscription that may get keyspace events.
+    pub fn hears_events(&self) -> bool {
+        !self.is_sentinel && self.subscriptions.may_bring_events()
+    }
+
     /// Whether it gets messages in the place of replies.
     #[inline]
     pub(crate) fn only_listens(&self) -> bool {

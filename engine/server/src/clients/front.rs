@@ -21,6 +21,7 @@ use crate::setup::RedisSetup;
 use crate::transactions::{Item, Output};
 use node::app::{Events, Fed, SharedSetup};
 use node::base::io::{Action, Input};
+use node::directory::Lapse;
 use node::request::files::MOMENT_QUESTION;
 use node::request::{Offer, Outcome, ReplyTo, Ticket, offers};
 use node::shard::front::{Front, Host, Protocol, StopAction, StoreRequest};
@@ -48,6 +49,10 @@ pub(super) enum Message {
     Notices(GroupId, Arc<[Notice]>),
     /// This node has missed a message that was published at this time.
     Missed(Time),
+    /// Connections of this shard wait for the notices of the receiver's groups.
+    CatchUp(u16, Vec<(GroupId, SocketId)>),
+    /// The wait of each of these connections for one group is over, or cannot end because of a lapse.
+    CaughtUp(Vec<(SocketId, Option<Lapse>)>),
     /// The subscriptions of the sender's shard have changed.
     Subscribed,
     /// Shard 0 has decided where connections go.
@@ -96,6 +101,8 @@ impl Front for Clients {
             Message::Broadcast(what, reach, reply_to) => self.broadcast(host, &what, reach, reply_to),
             Message::Notices(group, notices) => self.on_notices(group, &notices),
             Message::Missed(published_at) => self.on_missed(published_at),
+            Message::CatchUp(shard, wanted) => self.messaging.catch_ups.join(shard, wanted),
+            Message::CaughtUp(ended) => self.on_caught_up(&ended),
             Message::Relocate(directive) => {
                 self.follow_directive(&directive);
                 self.review_bundling();
@@ -138,6 +145,7 @@ impl Front for Clients {
                 self.order_requests(&mut requests);
             }
             self.bundle_requests(&mut requests);
+            self.messaging.catch_ups.queue_requests(&mut requests);
             dispatch(&offers(&requests));
         }
         if !arrivals.is_empty() {
@@ -198,7 +206,7 @@ impl Front for Clients {
         }
         // A node that applied these late would empty the caches that its clients have filled since, or count forgotten scripts.
         let is_for_all = |notice: &Notice| matches!(notice, Notice::Flushed { .. } | Notice::Scripts(_));
-        if notices.iter().any(is_for_all) && !runtime::mutant!("flush.told_late") {
+        if notices.iter().any(is_for_all) {
             host.tell_commit(group, |_| true);
         }
         for notice in &notices {
@@ -253,6 +261,9 @@ impl Front for Clients {
     fn flush(&mut self, host: &mut Host<'_>) {
         if self.has_groups {
             self.advance_transactions(host);
+        }
+        if !self.messaging.catch_ups.is_idle() {
+            self.advance_catch_ups(host);
         }
         self.record_answered(|| host.read_clock());
         self.advance_sync();

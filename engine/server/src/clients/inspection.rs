@@ -63,6 +63,7 @@ impl Clients {
             ("room reserved for replies", self.usage.reservations),
             ("blocked clients counted", usize::from(self.connections.metrics().blocked_clients.get() > 0)),
             ("connections with requests in order", self.cross_group.order.len()),
+            ("catch-ups", self.messaging.catch_ups.len()),
             ("bundles", self.bundling.len()),
             ("connections in transit", self.shared.transit.moves()),
             ("surveys of connections", self.shared.transit.surveys()),

@@ -208,6 +208,10 @@ impl Clients {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
             }
+            if client.notice_wait.has_writes() {
+                self.hold_for_invalidations(index);
+                client = &mut self.connections[index];
+            }
             if client.suspended.is_some() {
                 self.blocking.pass_messages(client);
                 self.advance_wait(index);

@@ -84,7 +84,8 @@ pub(crate) struct Checkup {
     pub(crate) is_scanned: bool,
 }
 
-/// How well a node could lead and serve, from the best to the worst.
+/// How well a node could lead and serve. Up to `Away` they go from the best to the worst, and [`Fitness::grade`]
+/// ranks the later ones.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     Well,
@@ -101,6 +102,8 @@ pub(crate) enum Fitness {
     Stalled,
     /// It stops, is alone, or is not heard.
     Away,
+    /// It has fallen so far behind a leader that it closes its listeners.
+    Behind,
 }
 
 /// The node that some client hosts are told to use. Of two versions the greater one holds.

@@ -2,12 +2,14 @@
 
 use raft::{NodeId, Time};
 
-use crate::base::level::CHECKUPS;
+use crate::base::level::{CHECKUPS, Feature, Level};
 use crate::base::wire::{Checkup, Fitness, Note};
-use crate::directory::Contact;
 use crate::directory::checkups::Checkups;
+use crate::directory::{Contact, Lapse};
 use crate::shard::peers::{Peers, QuorumTimes, SLOW_HEARTBEAT_INTERVAL_US};
 use crate::shard::turn::Turn;
+
+const BEHIND: Feature = Feature { what: "sending clients away from a node that is behind", needs: Level(5) };
 
 /// A broken link or a silent disk counts after this many reviews. A node that returns takes a while to connect to all others.
 const CONFIRMED_AFTER: u32 = 30;
@@ -108,10 +110,19 @@ impl Examiner {
             _ if self.stalled_reviews >= CONFIRMED_AFTER => Fitness::Stalled,
             _ if turn.is_stopping || turn.directory.is_alone() => Fitness::Away,
             Some(fault) => fault,
+            None if self.has_fallen_behind(turn) => Fitness::Behind,
             None if !turn.settings.options.leads => Fitness::Reluctant,
             None if self.has_caught_up => Fitness::Well,
             None => Fitness::Starting,
         }
+    }
+
+    /// Whether the node closes its listeners for a lag. Sentinel clients would come back to it again and
+    /// again.
+    fn has_fallen_behind(&self, turn: &Turn) -> bool {
+        self.has_caught_up
+            && turn.directory.allows(&BEHIND).is_ok()
+            && turn.directory.lapses().values().any(|lapse| *lapse == Lapse::Behind)
     }
 
     fn find_cut(&mut self, turn: &Turn, peers: &Peers, checkups: &Checkups) -> Option<Fitness> {

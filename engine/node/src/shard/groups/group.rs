@@ -4,6 +4,7 @@ use std::ops::{Index, IndexMut};
 
 use raft::{GroupId, HardState};
 
+use super::delivery::Delivery;
 use super::router::Router;
 use crate::app::Dataset;
 
@@ -13,6 +14,7 @@ pub(super) struct Group {
     pub(super) presence: Presence,
     /// Its part of the node's sums.
     pub(super) share: Dataset,
+    pub(super) delivery: Delivery,
 }
 
 /// What this node has of a group's data.
@@ -57,8 +59,12 @@ impl Hosted {
             Err(place) => {
                 self.ids.insert(place, id);
                 self.by_id.resize_with(self.by_id.len().max(id.0 as usize + 1), || None);
-                self.by_id[id.0 as usize] =
-                    Some(Box::new(Group { router: Router::default(), presence, share: Dataset::default() }));
+                self.by_id[id.0 as usize] = Some(Box::new(Group {
+                    router: Router::default(),
+                    presence,
+                    share: Dataset::default(),
+                    delivery: Delivery::default(),
+                }));
             }
         }
     }

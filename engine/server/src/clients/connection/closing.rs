@@ -60,7 +60,7 @@ pub(crate) fn is_tool(client: &Connection) -> bool {
 
 /// Whether the client waits for messages or invalidations, and would not notice that none come.
 fn listens(client: &Connection) -> bool {
-    client.hears_nodes() || client.session.tracking.is_some()
+    client.hears_nodes() || client.session.tracking.is_some() || client.notice_wait.is_on()
 }
 
 fn waits(client: &Connection) -> bool {

@@ -7,6 +7,7 @@ pub(super) mod errors;
 pub(super) mod ids;
 pub(super) mod input;
 pub(super) mod limits;
+mod notice_wait;
 pub(super) mod pace;
 pub(super) mod relocation;
 pub(super) mod replies;
@@ -30,6 +31,7 @@ use errors::REFUSED;
 use input::InputBuffer;
 use node::base::io::Action;
 use node::request::{Form, ReplyTo};
+use notice_wait::NoticeWait;
 use pace::Pace;
 use redis::{Broadcast, Login, Request, Session};
 use replies::ReplyQueue;
@@ -207,6 +209,7 @@ pub(crate) struct Connection {
     /// Its broadcasts, by reply number. Each waits until all earlier commands are answered.
     broadcasts: VecDeque<(u64, Broadcast)>,
     pub(crate) carried: Carried,
+    pub(crate) notice_wait: NoticeWait,
     /// At most this many of its unread bytes are messages.
     message_bytes: usize,
     /// It has left too many messages unread.
@@ -254,6 +257,7 @@ impl Connection {
             independent_before: None,
             broadcasts: VecDeque::new(),
             carried: Carried::default(),
+            notice_wait: NoticeWait::default(),
             message_bytes: 0,
             has_message_overflow: false,
             out: Vec::new(),
@@ -302,8 +306,9 @@ impl Connection {
         self.awaited_before = self.replies.next();
     }
 
+    /// Whether its next commands wait for earlier replies, or for the notices that must precede them.
     fn awaits_replies(&self) -> bool {
-        self.replies.first() < self.awaited_before
+        self.replies.first() < self.awaited_before || self.notice_wait.is_on()
     }
 
     /// Whether it has open commands that were planned by an earlier table of groups.
@@ -611,7 +616,9 @@ impl Connection {
 
     /// Sends the ready replies, one send at a time, and pauses or resumes reading.
     pub(crate) fn flush(&mut self, now: Time, actions: &mut Vec<Action>) {
-        self.sender.send(now, self.socket, &mut self.out, actions);
+        if !self.notice_wait.holds_replies() || self.is_dismissed() {
+            self.sender.send(now, self.socket, &mut self.out, actions);
+        }
         let input_bytes =
             if self.session.login == Login::Missing { UNAUTHENTICATED_INPUT_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);

@@ -170,7 +170,13 @@ impl Caches {
     }
 
     /// Sends an invalidation to client `id`, or to the client that it redirects to. `None` means all keys.
-    fn invalidate(&self, connections: &mut Connections, view: &View, id: u64, keys: Option<Vec<Vec<u8>>>) {
+    pub(super) fn invalidate(
+        &self,
+        connections: &mut Connections,
+        view: &View,
+        id: u64,
+        keys: Option<Vec<Vec<u8>>>,
+    ) {
         let Some(&index) = self.indexes.get(&id) else { return };
         match connections.get(index).and_then(|client| client.session.tracking.as_ref()?.redirect) {
             Some(to) if view.is_remote_client(to) => {

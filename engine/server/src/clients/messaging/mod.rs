@@ -3,24 +3,30 @@
 pub(super) mod broadcasts;
 pub(super) mod caches;
 pub(super) mod carried;
+mod catching_up;
 pub(super) mod event_order;
+mod lapses;
 pub(super) mod notices;
 pub(super) mod ranks;
 pub(super) mod relay;
 pub(super) mod sentinel;
 pub(super) mod subscriptions;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use node::directory::Lapse;
 use node::request::ReplyTo;
 use node::shard::front::Host;
 use node::shard::settings::ShardSettings;
+use raft::GroupId;
 use redis::{Broadcast, Channels};
 use runtime::SocketId;
 
 use super::Clients;
 use super::connection::Connection;
 use broadcasts::{Broadcasts, Reach};
+use catching_up::CatchUps;
 use event_order::EventOrder;
 use relay::Relay;
 use subscriptions::Telling;
@@ -32,7 +38,10 @@ pub(super) struct Messaging {
     channels: Channels<SocketId>,
     event_order: EventOrder,
     /// The groups whose last notice has come, until they are retired.
-    emptied: std::collections::BTreeSet<raft::GroupId>,
+    emptied: BTreeSet<GroupId>,
+    /// The node's lapses, as of the last review.
+    lapses: BTreeMap<GroupId, Lapse>,
+    pub(super) catch_ups: CatchUps,
     open_broadcasts: Broadcasts,
     relay: Relay,
     telling: Telling,
@@ -46,7 +55,9 @@ impl Messaging {
             announced: sentinel::Announced::default(),
             channels: Channels::default(),
             event_order: EventOrder::default(),
-            emptied: Default::default(),
+            emptied: BTreeSet::new(),
+            lapses: BTreeMap::new(),
+            catch_ups: CatchUps::default(),
             open_broadcasts: Broadcasts::default(),
             relay: Relay::new(settings),
             telling: Telling::default(),
@@ -92,7 +103,7 @@ impl Messaging {
     }
 
     pub(super) fn has_more(&self) -> bool {
-        !self.broadcasts.is_empty() || self.telling.has_news
+        !self.broadcasts.is_empty() || self.telling.has_news || self.catch_ups.has_more
     }
 }
 
@@ -118,6 +129,7 @@ impl Clients {
     pub(super) fn review_messages(&mut self, host: &mut Host<'_>) {
         self.probe(host, false);
         self.review_counts(host);
+        self.follow_lapses();
         let overdue = self.messaging.open_broadcasts.ranks.take_overdue(self.connections.now);
         self.deliver(host, overdue);
         self.messaging

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use node::shard::front::Host;
 use raft::{GroupId, NodeId};
 use redis::channels::Sort;
-use redis::events::Events;
 use redis::notice::{Event, Notice};
 use redis::waiting::News;
 use runtime::SocketId;
@@ -26,8 +25,8 @@ impl Clients {
                 Notice::Restored => {
                     self.blocking.on_restored(&mut self.connections, group);
                     self.caches.invalidate_all(&mut self.connections, &self.view);
-                    if self.view.setup().settings.events != Events::default() {
-                        self.on_missed(self.connections.now); // the skipped entries had events
+                    if self.may_have_events() {
+                        self.dismiss(|client| client.session.hears_events());
                     }
                 }
                 Notice::Changed(key, writer) => {

@@ -79,6 +79,7 @@ impl Clients {
             Purpose::Messages => return self.on_messages_sent(socket, reply),
             Purpose::Replicas => return self.on_replicas_answer(to, outcome, &bytes),
             Purpose::Departure(group) => return self.blocking.on_departure(group),
+            Purpose::CatchUp(group) => return self.on_catch_up_answer((group, reply), outcome, &bytes),
             Purpose::Step { .. } | Purpose::Resume | Purpose::Dropped => return,
             Purpose::Command(_) | Purpose::Query => unreachable!("this front serves no remote programs"),
         }

@@ -51,7 +51,7 @@ impl Clients {
             if client.resumes_at.is_some() {
                 continue;
             }
-            let was_tracking = client.session.tracking.is_some();
+            let (was_tracking, earlier) = (client.session.tracking.is_some(), requests.len());
             let words = if command.quoted {
                 &quoted[command.words.clone()]
             } else {
@@ -68,6 +68,7 @@ impl Clients {
             self.connections.queue_steps(requests);
             if was_tracking || is_tracking {
                 self.caches.track(&mut self.connections, command.client);
+                self.note_tracked_writes(command.client, &requests[earlier..]);
             }
         }
         self.caches.trim(&mut self.connections, &self.view);
@@ -204,7 +205,7 @@ impl Clients {
             client.await_replies();
             client.rewind(start);
         } else {
-            return false;
+            return self.holds_for_notices(command.client, words, start);
         }
         true
     }

@@ -4,7 +4,7 @@
 //! come tries once more even after its time, and time-outs wait until the earlier ones have left the group's queues. Else
 //! each turn would go to a waiter that has already left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net::steps::ACROSS;
@@ -261,6 +261,17 @@ impl Blocking {
             (blocked.is_due, blocked.has_missed_news) = (true, true);
         }
         self.advance_all(connections);
+    }
+
+    /// The numbers of the waiters that have a place in the queues of a selected group.
+    pub(crate) fn queued_in(&self, is_selected: impl Fn(GroupId) -> bool) -> BTreeSet<u64> {
+        let waits =
+            |command: &Blocked| command.is_queued() && command.queued_in.iter().copied().any(&is_selected);
+        self.waiters
+            .iter()
+            .filter(|(_, blocked)| waits(&blocked.command))
+            .map(|(number, _)| *number)
+            .collect()
     }
 
     /// Makes the waiters try again whose keys have gone to other groups.

@@ -162,10 +162,15 @@ impl<D: Disk> Applier<'_, D> {
             machine.release_blocks();
             machine.take_events()
         });
+        let hosted = &mut self.groups.hosted[replica.group()];
+        // A machine that is lent to a task keeps its events until that ends.
+        if events.is_some() {
+            hosted.delivery.taken = replica.raft().applied_index();
+        }
         if let Some(events) = events.flatten().filter(|_| !is_fed) {
             self.groups.outputs.push_back(Output::Events(replica.group(), events));
         }
-        let router = &mut self.groups.hosted[replica.group()].router;
+        let router = &mut hosted.router;
         // The requests behind one that this turn has claimed may go on, too.
         let was_closed = router.take_claimed();
         self.turn.has_more |=

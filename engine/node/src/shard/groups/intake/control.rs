@@ -38,6 +38,10 @@ impl<D: Disk> Intake<'_, D> {
             }
             (Some(Control::Fence), _) => {
                 replica.as_leader().fence(to);
+                // The asker waits until it has applied that entry.
+                if let ReplyTo::Peer { node, .. } = to {
+                    replica.raft_mut().tell_commit(|follower| follower == node);
+                }
                 Some(fence_answer(replica.raft().last()))
             }
             // Until it has applied an entry of its own term, its state may lack acknowledged writes.

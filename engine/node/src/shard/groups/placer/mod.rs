@@ -97,7 +97,11 @@ impl Placer<'_> {
     /// Below level 4 all nodes count as well, since an older one would hand a leadership back.
     fn fitness(&self, node: NodeId) -> Fitness {
         let directory = &self.turn.directory;
-        directory.allows(&CHECKUPS).map_or(Fitness::Well, |()| directory.checkups().fitness(node).grade())
+        match directory.allows(&CHECKUPS).map_or(Fitness::Well, |()| directory.checkups().fitness(node)) {
+            // A node that lags in one group may lead the others.
+            Fitness::Behind => Fitness::Starting,
+            fitness => fitness.grade(),
+        }
     }
 
     /// Transfers a leadership to one of the fittest nodes, if they are fitter than this one.

@@ -27,6 +27,13 @@ impl Router {
         }
     }
 
+    /// Has a guest's next poll answered at once, as one that wants the state is. False: that is so already.
+    pub(crate) fn hasten_poll(&mut self) -> bool {
+        let Some(guest) = self.guest.as_mut().filter(|guest| !guest.wants_state) else { return false };
+        (guest.wants_state, guest.polled) = (true, None);
+        true
+    }
+
     /// Makes the node a guest. Its clients have had the events of the applied entries.
     pub(crate) fn become_guest(
         &mut self,

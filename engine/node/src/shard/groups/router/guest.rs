@@ -20,7 +20,7 @@ pub(crate) struct Guest {
     pub(crate) bulletin: Bulletin,
     pub(crate) heard_at: Time,
     /// This node's clients have had the events up to this entry. `None`: the node has just started, and begins at the first bulletin.
-    pub(super) told: Option<Index>,
+    pub(crate) told: Option<Index>,
     /// They have had the changes of keys among those.
     pub(super) has_changes: bool,
     pub(super) wants_state: bool,
