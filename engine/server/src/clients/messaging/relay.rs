@@ -5,8 +5,9 @@
 //! a *probe*, until all nodes have confirmed it: the last message may be the lost one. A probe also tells the nodes the
 //! sender's Sentinel port.
 //!
-//! A sender may die before it reaches a node again. So a message that a node has not confirmed is followed by a probe at once, and
-//! every node appends to its own probes the last ones of the senders that are gone.
+//! A sender may die before it reaches a node again, or its link to that node may stay broken. So a message
+//! that a node has not confirmed is followed by a probe at once, and every node appends to its own probes the
+//! last ones of the senders that are gone or have a broken link.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,8 +69,25 @@ impl Stamp {
 struct Start {
     /// The newest stamp, with its message counted.
     stamp: Stamp,
-    /// The newest probe, its arrival, and the boot number that its node had then.
-    probe: Option<(Stamp, Time, Option<u64>)>,
+    /// Some of its probes, each with its arrival and the boot number that its node had then. The last is the
+    /// newest.
+    probes: Vec<(Stamp, Time, Option<u64>)>,
+}
+
+impl Start {
+    /// Records a probe. The two oldest stay, so that one becomes ripe however often probes come.
+    fn add_probe(&mut self, probe: (Stamp, Time, Option<u64>)) {
+        self.probes.truncate(2);
+        self.probes.push(probe);
+    }
+
+    /// The newest recorded probe whose messages have had the time to reach all nodes. It forgets the older
+    /// ones.
+    fn ripe_probe(&mut self, now: Time) -> Option<(Stamp, Time, Option<u64>)> {
+        let ripe = self.probes.iter().rposition(|(_, at, _)| *at + PROBE_INTERVAL <= now)?;
+        self.probes.drain(..ripe);
+        self.probes.first().copied()
+    }
 }
 
 /// The latest starts of each other node, the newest first.
@@ -85,26 +103,30 @@ impl Heard {
     fn add(&mut self, stamp: Stamp, carrier: Carrier, now: Time) -> bool {
         let starts = self.0.entry(stamp.node).or_default();
         let found = starts.iter().position(|start| start.stamp.start == stamp.start);
-        let known = found.map(|place| starts.remove(place)).unwrap_or_default();
+        let mut start = found.map(|place| starts.remove(place)).unwrap_or_default();
+        let known = start.stamp.published;
         let counted = stamp.published.saturating_add((carrier == Carrier::Message).into());
-        let start = Start {
-            stamp: Stamp { published: counted.max(known.stamp.published), ..stamp },
-            probe: if let Carrier::Probe { boot } = carrier { Some((stamp, now, boot)) } else { known.probe },
-        };
+        start.stamp = Stamp { published: counted.max(known), ..stamp };
+        if let Carrier::Probe { boot } = carrier {
+            start.add_probe((stamp, now, boot));
+        }
         // Only a node's own stamp says which of its starts is the newest.
         let place = if carrier == Carrier::Witness { found.unwrap_or(starts.len().min(1)) } else { 0 };
         starts.insert(place, start);
         starts.truncate(2 * STARTS_PASSED_ON);
-        stamp.published > known.stamp.published
+        stamp.published > known
     }
 
-    /// The last probes of the starts that have ended or cannot be reached. Each has had the time to reach the other nodes.
-    fn of_the_gone(&self, directory: &Directory, now: Time) -> Vec<Stamp> {
+    /// The ripe probes of the starts that cannot tell all nodes themselves: they have ended, or have a broken
+    /// link.
+    fn probes_to_pass_on(&mut self, directory: &Directory, now: Time) -> Vec<Stamp> {
         let (nodes, mut stamps) = (&directory.nodes, Vec::new());
-        for (&node, starts) in &self.0 {
-            for (stamp, at, boot) in starts.iter().take(STARTS_PASSED_ON).filter_map(|start| start.probe) {
+        for (&node, starts) in &mut self.0 {
+            let ripe = starts.iter_mut().take(STARTS_PASSED_ON).filter_map(|start| start.ripe_probe(now));
+            for (stamp, at, boot) in ripe.filter(|(stamp, ..)| stamp.published > 0) {
                 let is_gone = !nodes.is_reachable(node) || nodes.boot(node) != boot;
-                if is_gone && stamp.published > 0 && at + PROBE_INTERVAL <= now {
+                if is_gone || directory.has_broken_link(node) && !runtime::mutant!("messages.gap_awaits_link")
+                {
                     stamps.push(Stamp { age_us: stamp.age_us.saturating_add(now.0 - at.0), ..stamp });
                 }
             }
@@ -184,7 +206,7 @@ impl Clients {
         }
         let mut stamps = vec![relay.stamp(now)];
         if !runtime::mutant!("messages.gap_dies_with_sender") {
-            stamps.extend(self.shared.heard().of_the_gone(&self.directory, now));
+            stamps.extend(self.shared.heard().probes_to_pass_on(&self.directory, now));
         }
         let sum = stamps.iter().fold(0_u64, |sum, stamp| sum.wrapping_add(stamp.published));
         let told = (sum, if relay.own.sentinel_port == 0 { 0 } else { self.directory.epoch() });
@@ -226,6 +248,21 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_probe_becomes_ripe_however_often_probes_come() {
+        let mut start = Start::default();
+        let ripe_after = |tenth: u64| {
+            let now = Time(tenth * 100_000);
+            if tenth <= 20 {
+                start.add_probe((Stamp { published: tenth, ..Stamp::default() }, now, None));
+            }
+            start.ripe_probe(now).map_or(0, |(stamp, ..)| stamp.published)
+        };
+        let ripe: Vec<u64> = (1..=25).map(ripe_after).collect();
+        assert!((1..).zip(&ripe).skip(5).all(|(tenth, ripe)| (5..=10).contains(&(tenth - ripe))), "{ripe:?}");
+        assert_eq!((&ripe[..5], ripe[24]), (&[0; 5][..], 20));
+    }
 
     #[test]
     fn a_gap_is_found_once_and_a_restart_is_none() {
