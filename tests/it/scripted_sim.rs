@@ -4,15 +4,15 @@ use fastrand::Rng;
 use ringraft_tests::core_sim::trace::Trace;
 use ringraft_tests::node_sim::founding::ROWS;
 use ringraft_tests::node_sim::library::{
-    cold_keys, growing, lease_times, locks, map_transactions, sharing, updates,
+    cold_keys, growing, lease_times, locks, map_transactions, sharing, updates, watches,
 };
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
-    extract_scripts, failover_scripts, grey_scripts, group_state_scripts, limit_scripts, message_scripts,
-    moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts,
-    stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    extract_scripts, failover_scripts, grey_scripts, group_state_scripts, limit_scripts, listener_scripts,
+    message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts,
+    spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use testkit::needs::{script_seeds, size};
 
@@ -407,6 +407,41 @@ fn clients_of_followers_hear_at_once() {
 #[test]
 fn unwritten_entries_are_proposed_again() {
     on_many_seeds(failover_scripts::unwritten_entries_are_proposed_again);
+}
+
+#[test]
+fn listeners_outlive_other_nodes() {
+    on_many_seeds(listener_scripts::listeners_outlive_other_nodes);
+}
+
+#[test]
+fn a_node_that_lags_closes_its_listeners() {
+    on_many_seeds(listener_scripts::a_node_that_lags_closes_its_listeners);
+}
+
+#[test]
+fn a_broken_link_silences_no_listener() {
+    on_many_seeds(listener_scripts::a_broken_link_silences_no_listener);
+}
+
+#[test]
+fn a_new_listener_hears_nothing_old() {
+    on_many_seeds(listener_scripts::a_new_listener_hears_nothing_old);
+}
+
+#[test]
+fn invalidations_keep_up_with_replies() {
+    on_many_seeds(listener_scripts::invalidations_keep_up_with_replies);
+}
+
+#[test]
+fn a_watch_passes_a_replica_that_lags() {
+    on_many_seeds(watches::a_watch_passes_a_replica_that_lags);
+}
+
+#[test]
+fn sentinel_clients_leave_a_node_that_lags() {
+    on_many_seeds(listener_scripts::sentinel_clients_leave_a_node_that_lags);
 }
 
 #[test]

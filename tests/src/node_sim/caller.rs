@@ -86,6 +86,21 @@ impl World {
         self.caller = before;
     }
 
+    /// Sends commands on a new connection, whose replies are kept among [`World::listeners`].
+    pub fn add_listener(&mut self, address: SocketAddr, line: &str) {
+        let before = std::mem::take(&mut self.caller);
+        self.caller_calls(address);
+        self.caller_asks(format!("{line}\r\n").into_bytes());
+        self.listeners.push(std::mem::replace(&mut self.caller, before));
+    }
+
+    /// Disconnects the listeners. Returns the replies of each, and whether its connection was still open.
+    pub fn end_listeners(&mut self) -> Vec<(Vec<Value>, bool)> {
+        let listeners = std::mem::take(&mut self.listeners);
+        listeners.iter().filter_map(|listener| listener.connection).for_each(|open| self.close(open, 0));
+        listeners.into_iter().map(|listener| (listener.replies, listener.connection.is_some())).collect()
+    }
+
     /// It leaves.
     pub fn caller_hangs_up(&mut self) {
         self.caller.is_waiting = false;
@@ -97,6 +112,9 @@ impl World {
     /// Something arrived for it.
     pub fn caller_hears(&mut self, connection: usize, side: usize) {
         let inputs = self.take_inputs(connection, side);
+        if let Some(number) = self.listeners.iter().position(|it| it.connection == Some(connection)) {
+            return self.listener_hears(number, inputs);
+        }
         if self.caller.connection != Some(connection) {
             return;
         }
@@ -108,5 +126,17 @@ impl World {
             }
         }
         self.backup_hears();
+    }
+
+    fn listener_hears(&mut self, number: usize, inputs: impl IntoIterator<Item = Input>) {
+        for input in inputs {
+            match input {
+                Input::ClientData { data, .. } => self.listeners[number].hear(&data),
+                Input::Ended { .. } => {
+                    self.listeners[number].connection.take().into_iter().for_each(|open| self.close(open, 0))
+                }
+                _ => {}
+            }
+        }
     }
 }

@@ -33,6 +33,8 @@ mod home;
 mod images;
 pub mod library;
 pub mod limit_scripts;
+pub mod listener_scripts;
+mod listeners;
 pub mod long_work;
 mod machine;
 pub mod marks;

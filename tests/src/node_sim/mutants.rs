@@ -11,9 +11,9 @@ use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, connection_scripts,
     deadline_scripts, extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts,
-    limit_scripts, long_work, message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts,
-    redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
-    wrong_disk_scripts,
+    limit_scripts, listener_scripts, long_work, message_scripts, moving_scripts, placing_scripts,
+    race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
+    transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -209,6 +209,13 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("waiting.turn_told_late", "a follower's waiter learns of its turn with the next beat"),
     ("write.unissued_is_refused", "a former leader refuses the writes that were still in its open batch"),
     ("messages.gap_dies_with_sender", "only the sender of a message tells a node that has missed it"),
+    (
+        "messages.gap_awaits_link",
+        "a node learns of the messages that a broken link has lost only when that is back",
+    ),
+    ("events.lapse_unnoticed", "a node whose replica lags keeps its listeners, which hear nothing"),
+    ("notices.command_overtakes", "a subscription begins before its node has applied the earlier writes"),
+    ("notices.write_overtakes", "the reply to a tracking client's write leaves without its invalidation"),
     ("messages.need_no_quorum", "a message that no other node has confirmed is acknowledged"),
     ("messages.rank_ignored", "the message of a script overtakes that of an earlier one from another node"),
     ("request.fence_not_awaited", "a write in doubt is sent again before the log up to the fence is applied"),
@@ -263,7 +270,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a shared read waits for a group that some of its connections do not need",
     ),
     ("commit.not_hastened", "a Commit for which replies wait is kept for the next write of the log"),
-    ("flush.told_late", "a follower learns of a flush only with the next beat"),
     ("sending.times_differ", "the groups of a transaction run its commands at different times"),
     ("locks.leader_leaves_work", "a leadership moves to a better node under a long transaction"),
     ("spans.overtaken_at_leader", "a leader takes the requests behind a script that it has sent back"),
@@ -586,6 +592,10 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("waiting.turn_told_late", message_scripts::clients_of_followers_hear_at_once),
     ("write.unissued_is_refused", failover_scripts::unwritten_entries_are_proposed_again),
     ("messages.gap_dies_with_sender", message_scripts::a_gap_outlives_its_sender),
+    ("messages.gap_awaits_link", listener_scripts::a_broken_link_silences_no_listener),
+    ("events.lapse_unnoticed", listener_scripts::a_node_that_lags_closes_its_listeners),
+    ("notices.command_overtakes", listener_scripts::a_new_listener_hears_nothing_old),
+    ("notices.write_overtakes", listener_scripts::invalidations_keep_up_with_replies),
     ("messages.need_no_quorum", message_scripts::a_message_needs_a_quorum),
     ("messages.rank_ignored", message_scripts::scripts_of_all_nodes_publish_in_the_order_of_their_writes),
     ("request.fence_not_awaited", failover_scripts::a_change_of_leader_is_no_event),
@@ -608,7 +618,6 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("locks.release_unproven", race_scripts::a_leader_without_a_quorum_proves_no_read),
     ("pipeline.waits_for_release", race_scripts::a_late_release_holds_up_no_other_connection),
     ("commit.not_hastened", race_scripts::a_cache_delays_no_blind_write),
-    ("flush.told_late", race_scripts::a_flush_empties_no_later_cache),
     ("sending.times_differ", race_scripts::time_never_goes_back_between_groups),
     ("borrowing.lender_does_not_prepare", race_scripts::a_lost_lock_voids_its_reads),
     ("locks.inquire_keeps_grant", race_scripts::a_recovery_agrees_with_the_coordinator),

@@ -177,6 +177,8 @@ pub struct World {
     pub backups: Backups,
     /// One who asks beside the clients.
     pub caller: Caller,
+    /// The further connections of a script, which only listen.
+    pub listeners: Vec<Caller>,
     /// What must never be.
     pub checks: Checks,
     /// What happened.
@@ -218,6 +220,7 @@ impl World {
             operator: Operator::default(),
             backups: Backups::default(),
             caller: Caller::default(),
+            listeners: Vec::new(),
             checks: Checks::default(),
             counts: Counts::default(),
             machines,

@@ -200,7 +200,9 @@ impl Directory {
     /// Whether the link between `node` and another node that this one hears is down in either direction.
     pub fn has_broken_link(&self, node: NodeId) -> bool {
         let checkups = self.checkups();
-        let misses = |one: NodeId, other: NodeId| checkups.others.get(&one).is_some_and(|told| !told.heard.contains(&other));
+        let misses = |one: NodeId, other: NodeId| {
+            checkups.others.get(&one).is_some_and(|told| !told.heard.contains(&other))
+        };
         checkups.own.heard.iter().any(|&other| other != node && (misses(other, node) || misses(node, other)))
     }
 

@@ -7,6 +7,7 @@ pub mod locks;
 pub mod map_transactions;
 pub mod sharing;
 pub mod updates;
+pub mod watches;
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
