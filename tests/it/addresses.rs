@@ -76,6 +76,7 @@ impl Nodes {
             .groups(GROUPS)
             .segment_bytes(1 << 20)
             .names(self.hosts.clone())
+            .insecure()
             .on_fatal(|fatal| println!("a node ends: {fatal}"));
         for (peer, address) in list {
             builder = builder.peer_named(*peer, address);

@@ -68,11 +68,10 @@ fn a_stopped_node_gives_its_users_and_the_target_keeps_its_own() {
     let client = &mut connect(from);
     lines(client, &format!("SET a 1; {SETUP}; AUTH keeper pw"));
     assert_error(client, "RINGRAFT ADDSETUP x", "NOPERM");
-    refused(
-        &run(&format!("$R backup --target {from} --user keeper --password pw --out b")),
-        0,
-        &["users and settings are left out"],
-    );
+    let backup = format!("$R backup --target {from} --user keeper --password pw --out b");
+    refused(&run(&backup), 1, &["NOPERM", "--only data"]);
+    assert!(!dir.path().join("b").exists());
+    refused(&run(&format!("{backup} --only data")), 0, &[]);
     let open = run(&format!("find b -perm /077; find {}/shard-* -prune -perm /077", old.data(1).display()));
     assert!(open.status.success() && open.stdout.is_empty(), "{open:?}");
     lines(&mut connect(from), "CONFIG SET requirepass old");

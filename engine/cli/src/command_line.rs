@@ -64,7 +64,7 @@ pub(crate) enum Chosen {
     /// Skip the entry at which a group has stopped on every node, because no version of the program can apply it
     Skip(member::SkipArgs),
     /// Copy the state of a running cluster into a directory or a stream
-    Backup(With<backup::BackupArgs, Plain<backup::Extent>>),
+    Backup(With<With<backup::BackupArgs, Plain<backup::Extent>>, Plain<backup::Parts>>),
     /// Write a backup into a running cluster, of any number of nodes, shards and groups, or into a new data directory
     Restore(With<With<restore::RestoreArgs, Plain<restore::directory::DirectoryArgs>>, Origin>),
     /// Look into the log of a stopped node; changes nothing

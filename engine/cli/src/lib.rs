@@ -44,7 +44,7 @@ pub use exit::{Exit, ExitContext, Failure};
 pub fn main() -> ExitCode {
     let root = command_line();
     let args = spellings::respell(&root, std::env::args_os().skip(1).collect());
-    hidden::hide_secrets(&args);
+    let args = hidden::hide_secrets(args);
     let matches = root.try_get_matches_from(std::env::args_os().take(1).chain(args));
     let parse = |matches: ArgMatches| Ok((CommandLine::from_arg_matches(&matches)?, matches));
     let (CommandLine { log, access, log_format, command }, matches) = match matches.and_then(parse) {
@@ -118,7 +118,9 @@ fn run(log: &str, access: access::AccessArgs, command: Chosen, matches: &ArgMatc
         Chosen::Transfer(args) => member::run_transfer(&args),
         Chosen::Upgrade(With(args, Plain(machine))) => upgrade::run_with(&args, &machine),
         Chosen::Skip(args) => member::run_skip(&args),
-        Chosen::Backup(With(args, Plain(extent))) => backup::run_with(&args, extent),
+        Chosen::Backup(With(With(args, Plain(extent)), Plain(parts))) => {
+            backup::run_with(&args, extent, parts)
+        }
         Chosen::Restore(With(With(args, Plain(directory)), origin)) => {
             restore::directory::run(&args, &origin, directory)
         }

@@ -24,6 +24,7 @@ pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
             .hints("", CHANGES)
             .about("", "7.0.0", "Lets groups split and merge by themselves: ON, OFF, STATUS, or HOLD for some seconds"),
         row("files", "ringraft|files", 3, operate)
+            .on_all_keys()
             .hints("", CHANGES)
             .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
@@ -35,13 +36,15 @@ pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
         row("in", "ringraft|in", -4, within)
             .flags("write")
             .about("", "7.0.0", "Carries out one command in a database, whatever SELECT says: DB COMMAND [ARGUMENT ...]"),
-        row("member", "ringraft|member", -3, operate)
+        row("member", "ringraft|member", -3, member)
             .hints("", CHANGES)
             .about("", "7.0.0", "Changes the nodes and what they hold: ADD NODE=IP:PORT, REMOVE NODE, KEEP NODE, LIST, REPLICAS COUNT, MOVE GROUP FROM TO, CANCEL GROUP"),
         row("moment", "ringraft|moment", 2, moment)
+            .on_all_keys()
             .hints("", CHANGES)
             .about("", "7.0.0", "Saves all groups of this node at one moment, for RINGRAFT FILES on this connection"),
         row("read", "ringraft|read", 5, operate)
+            .on_all_keys()
             .hints("", CHANGES)
             .about("", "7.0.0", "Bytes of a file that RINGRAFT FILES named: FILE OFFSET BYTES"),
         row("skip", "ringraft|skip", 4, operate).about(
@@ -78,6 +81,16 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         ask.session.db = chosen;
     }
     plan
+}
+
+fn member<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    if ask.args[2].eq_ignore_ascii_case(b"add") && !ask.session.user.may_add_nodes() {
+        return refuse(
+            ask.out,
+            format_args!("NOPERM a new node gets all keys and users, so this user also needs +acl|setuser"),
+        );
+    }
+    operate(ask)
 }
 
 /// RINGRAFT MOMENT. It names no entries where no transactions span the groups.

@@ -241,6 +241,7 @@ pub const BALANCE_AFTER: Duration = Duration::from_millis(100);
 /// The settings of the node on `machine`, all but the list of nodes.
 pub fn builder(profile: &Profile, machine: usize, node: u16, dir: PathBuf) -> Builder {
     let builder = Engine::builder(node, dir)
+        .insecure()
         .client(client_address(machine, 0))
         .shards(profile.shards)
         .groups(profile.groups)

@@ -62,6 +62,24 @@ pub(crate) struct Extent {
     partial: bool,
 }
 
+/// The parts of a cluster that a backup holds.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct Parts {
+    /// Leave the users and settings out, for a login that may not read them
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Part {
+    /// Keys, functions and scripts
+    Data,
+}
+
+impl Parts {
+    pub(crate) const DATA: Parts = Parts { only: Some(Part::Data) };
+}
+
 #[derive(Serialize)]
 struct Summary<'a> {
     cluster: &'a str,
@@ -83,20 +101,20 @@ struct Summary<'a> {
 /// sent is damaged. [`Exit::Failed`]: the directory cannot be written. After all but the first it holds no
 /// `backup.toml`, and is of no use.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
-    run_with(args, Extent::default())
+    run_with(args, Extent::default(), Parts::default())
 }
 
-pub(crate) fn run_with(args: &BackupArgs, extent: Extent) -> Result<(), Failure> {
+pub(crate) fn run_with(args: &BackupArgs, extent: Extent, parts: Parts) -> Result<(), Failure> {
     check_place(&args.out)?;
     let targets = status::resolve(&args.target)?;
     let begun = Instant::now();
     let catalog = if streams::is_standard(&args.out) {
         let (out, scratch) = (streams::standard_output()?, Scratch::new()?);
-        let catalog = take(&targets, scratch.path(), args.wait, extent)?;
+        let catalog = take(&targets, scratch.path(), args.wait, extent, parts)?;
         archive::pack(scratch.path(), out).map_err(|error| failed(error, Path::new("standard output")))?;
         catalog
     } else {
-        take(&targets, &args.out, args.wait, extent)?
+        take(&targets, &args.out, args.wait, extent, parts)?
     };
     if !catalog.missing.is_empty() {
         eprintln!(
@@ -115,8 +133,9 @@ pub(crate) fn take(
     out: &Path,
     wait: Duration,
     extent: Extent,
+    parts: Parts,
 ) -> Result<Catalog, Failure> {
-    take_groups(targets, out, wait, extent).map_err(|failure| {
+    take_groups(targets, out, wait, extent, parts).map_err(|failure| {
         let Ok(look) = Look::of(targets) else { return failure };
         let down = Vec::from_iter(look.groups().into_iter().filter_map(|group| look.leader(group).err()));
         if down.is_empty() || failure.exit == Exit::Usage {
@@ -149,6 +168,7 @@ fn take_groups(
     out: &Path,
     wait: Duration,
     extent: Extent,
+    parts: Parts,
 ) -> Result<Catalog, Failure> {
     let began = SystemTime::now();
     let _hold = crate::cluster::balance::Hold::take(targets);
@@ -164,6 +184,11 @@ fn take_groups(
         return Err(Failure::unavailable("no group serves"));
     }
     let cluster = look.cluster().ok_or_else(|| Failure::unavailable("the cluster has not formed yet"))?;
+    let is_redis = status::machine(&look.addresses())?.is_none();
+    let has_setup = is_redis && parts.only.is_none();
+    if has_setup {
+        fetch_setup(&look)?; // a missing right shows before anything is copied
+    }
     prepare(out)?;
     let amount = Amount::new("copied");
     if let Some(group) = wanted.iter().find(|group| !look.hears_of_leader(**group)) {
@@ -172,7 +197,6 @@ fn take_groups(
         ));
     }
     let from_leader = |group| back_up(group, look.leader(group).ok(), targets, &cluster, out, wait, &amount);
-    let is_redis = status::machine(&look.addresses())?.is_none();
     let needs_moment = table.slot_move.is_some() || has_grown;
     let at_one_moment = || moment::back_up((&look, needs_moment), out, wait, &amount);
     let (groups, map) = match if (is_redis || has_grown) && is_whole { at_one_moment()? } else { None } {
@@ -198,7 +222,7 @@ fn take_groups(
     for difference in machine.iter().flat_map(|machine| &machine.differs) {
         eprintln!("ringraft: {difference}; the backup has the data of the present leader");
     }
-    if machine.is_none() {
+    if has_setup {
         save_setup(&look, out)?;
     }
     let catalog = Catalog {
@@ -222,13 +246,26 @@ fn directory_first(look: &Look) -> Vec<SocketAddr> {
     look.leader(0).ok().map(|leader| leader.node_address).into_iter().chain(look.addresses()).collect()
 }
 
-/// Saves the users and settings as the leader of group 0 has them, or else any node.
-/// An older release, or a login without the right, gives none.
-fn save_setup(look: &Look, out: &Path) -> Result<(), Failure> {
+/// The users and settings as the leader of group 0 has them, or else any node. `None`: its release cannot
+/// hand them out.
+fn fetch_setup(look: &Look) -> Result<Option<Vec<u8>>, Failure> {
     match setup::fetch(&directory_first(look)) {
-        Ok(setup) => node::backup::setup::write(out, &setup)?,
-        Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => return Err(failure),
-        Err(failure) => eprintln!("ringraft: warning: users and settings are left out: {:#}", failure.error),
+        Ok(setup) => Ok(Some(setup)),
+        Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => Err(failure),
+        Err(failure) if format!("{:#}", failure.error).contains("unknown subcommand") => Ok(None),
+        Err(Failure { exit, error }) => {
+            let why = "the users and settings cannot be read, and `--only data` takes a backup without them";
+            Err(Failure::new(exit, error.context(why)))
+        }
+    }
+}
+
+fn save_setup(look: &Look, out: &Path) -> Result<(), Failure> {
+    match fetch_setup(look)? {
+        Some(setup) => node::backup::setup::write(out, &setup)?,
+        None => {
+            eprintln!("ringraft: warning: users and settings are left out: the cluster's release is too old")
+        }
     }
     Ok(())
 }

@@ -39,8 +39,11 @@ impl State {
     ) -> Result<State, Failure> {
         let dir = directory_in(scratch.path())?;
         let mut origin = Origin::whole(dir.path());
-        origin.reading.salvages = !backup::take(targets, dir.path(), wait, extent)?.missing.is_empty();
-        State::open(&origin).map(|state| State { _dir: Some(dir), ..state })
+        origin.reading.salvages =
+            !backup::take(targets, dir.path(), wait, extent, backup::Parts::DATA)?.missing.is_empty();
+        // The users and settings are only named as lacking, so an export needs no right to read them.
+        let setup = backup::setup::fetch(targets).ok();
+        State::open(&origin).map(|state| State { setup, _dir: Some(dir), ..state })
     }
 
     /// Opens a backup or a stopped node, and checks all of it.

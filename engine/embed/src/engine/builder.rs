@@ -24,8 +24,6 @@ use node::start::Config;
 #[derive(Clone)]
 pub struct Builder {
     config: Config,
-    /// `insecure` is only the default of [`Engine::builder`], which does not hold for the client port of a program's machine.
-    is_insecure_by_default: bool,
 }
 
 impl std::fmt::Debug for Builder {
@@ -39,7 +37,7 @@ impl From<Options> for Builder {
         let config = Config::from(options);
         #[cfg(feature = "redis")]
         let config = config.with_protocol(server::protocol());
-        Builder { config, is_insecure_by_default: false }
+        Builder { config }
     }
 }
 
@@ -52,15 +50,11 @@ impl AsRef<Config> for Builder {
 
 impl Builder {
     pub(crate) fn new(node: u16, data: PathBuf) -> Builder {
-        // An embedding program controls access to its ports itself.
-        Builder {
-            is_insecure_by_default: true,
-            ..Options { node, data, insecure: true, ..Options::default() }.into()
-        }
+        Builder::from(Options { node, data, ..Options::default() })
     }
 
     pub(crate) fn guest(node: u16, data: PathBuf) -> Builder {
-        let mut builder = Builder::from(Options { node, data, ..Options::default() });
+        let mut builder = Builder::new(node, data);
         builder.config.shares_process = true;
         builder
     }
@@ -112,7 +106,7 @@ impl Builder {
     /// Lets other hosts be peers without a secret, and clients without a password: for a network that only trusted programs reach.
     #[must_use]
     pub fn insecure(mut self) -> Builder {
-        (self.config.options.insecure, self.is_insecure_by_default) = (true, false);
+        self.config.options.insecure = true;
         self
     }
 
@@ -178,7 +172,7 @@ impl Builder {
     }
 
     /// Serves pages about this node at `address`: `/` for people, `/metrics` for Prometheus, `/healthz` and `/readyz` for a supervisor that starts and
-    /// stops it, `/status` as JSON. Any client that reaches the address can read them.
+    /// stops it, `/status` as JSON. All but the probes demand the login and the TLS that clients need.
     #[must_use]
     pub fn http(mut self, address: SocketAddr) -> Builder {
         self.config.options.http = Some(address.into());
@@ -399,9 +393,10 @@ impl Builder {
 
     /// Refuses the settings of a client port that a program's machine cannot serve, or not safely.
     fn check_port(&self) -> Result<(), String> {
-        let Options { client, sentinel, password, password_file, insecure, .. } = &self.config.options;
+        let options @ Options { client, sentinel, password, password_file, insecure, .. } =
+            &self.config.options;
         let is_open =
-            password.is_none() && password_file.is_none() && (!insecure || self.is_insecure_by_default);
+            password.is_none() && password_file.is_none() && !insecure && !options.demands_certificates();
         match (client, sentinel) {
             (_, Some(sentinel)) => {
                 Err(format!("sentinel {sentinel}: only the key-value machine serves clients of Redis"))

@@ -116,7 +116,7 @@ impl Engine {
     }
 
     /// The settings of node `node`, whose data lives in `data_dir`, with the defaults of a node that has its machine for itself: a
-    /// shard tied to each core, and 16 groups. **Its peers need no secret**, so any program that reaches its port can join.
+    /// shard tied to each core, and 16 groups. Peers on other hosts need a [secret](Builder::secret).
     pub fn builder(node: u16, data_dir: impl AsRef<Path>) -> Builder {
         Builder::new(node, data_dir.as_ref().to_path_buf())
     }

@@ -1,6 +1,6 @@
 //! The passwords, secrets and certificates that a node's settings name, read once before its directory is touched.
 
-use super::Access;
+use super::{Access, Gate};
 use crate::app::{SharedSetup, Valid};
 use crate::base::level::Level;
 use crate::data_dir::Identity;
@@ -59,7 +59,7 @@ impl Credentials {
     }
 
     /// The access rules of the client ports. `cluster` has the passwords stored by this node's last run.
-    pub(crate) fn access(&self, is_insecure: bool, first: &SharedSetup, cluster: Valid) -> Access {
+    pub(crate) fn access(&self, options: &Options, first: &SharedSetup, cluster: Valid) -> Access {
         let digest = |mark: &str, clear: &Secret| {
             password_of([mark, clear.reveal()].concat().as_bytes())
                 .expect("a build without cryptography has refused them")
@@ -74,7 +74,7 @@ impl Credentials {
             );
         }
         let access =
-            Access::new(first, self.passwords.iter().map(|own| digest("", own)).collect(), is_insecure);
+            Access::new(first, self.passwords.iter().map(|own| digest("", own)).collect(), Gate::of(options));
         access.adopt(cluster);
         access
     }

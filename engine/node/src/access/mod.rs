@@ -4,6 +4,7 @@
 //! becomes the cluster's if the cluster has none. From then on only group 0 decides which passwords are valid.
 
 mod credentials;
+mod gate;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,14 +18,14 @@ use raft::Time;
 use crate::app::{SharedSetup, Valid};
 
 pub use credentials::Credentials;
+use gate::Gate;
 
 /// The login rules that the shards and the HTTP pages consult.
 #[derive(Debug)]
 pub struct Access {
     /// The passwords that this node was started with.
     own: Vec<Password>,
-    /// Without a password, clients of all hosts are served.
-    is_insecure: bool,
+    gate: Gate,
     valid: RwLock<Valid>,
     needs_login: AtomicBool,
     /// The cluster has had a password at some time since this node started.
@@ -37,18 +38,18 @@ pub struct Access {
 impl Default for Access {
     /// All clients are served.
     fn default() -> Access {
-        Access::new(&SharedSetup::default(), Vec::new(), true)
+        Access::new(&SharedSetup::default(), Vec::new(), Gate { is_insecure: true, ..Gate::default() })
     }
 }
 
 impl Access {
     /// `first` is the setup of a new cluster, and `own` are the node's passwords.
-    pub(crate) fn new(first: &SharedSetup, own: Vec<Password>, is_insecure: bool) -> Access {
+    fn new(first: &SharedSetup, own: Vec<Password>, gate: Gate) -> Access {
         Access {
             needs_login: AtomicBool::new(!own.is_empty()),
             valid: RwLock::new(Valid { version: 0, setup: first.with_passwords(own.clone()) }),
             own,
-            is_insecure,
+            gate,
             is_cluster_s: AtomicBool::new(false),
             is_settled: AtomicBool::new(false),
             refusals: Mutex::new(LogBudget::new(10, Duration::from_secs(10))),
@@ -81,7 +82,12 @@ impl Access {
 
     /// Whether a connection from `from` is served while there is no password.
     pub fn welcomes_without_login(&self, from: IpAddr) -> bool {
-        self.is_insecure || from.to_canonical().is_loopback()
+        !self.is_protected() || from.to_canonical().is_loopback()
+    }
+
+    /// Whether other hosts are refused while there is no password. A demanded certificate takes its place.
+    pub fn is_protected(&self) -> bool {
+        !self.gate.is_insecure && !self.gate.demands_certificates
     }
 
     /// Adopts group 0's setup. Older versions, which a start replays first, are ignored.
@@ -142,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_node_s_own_password_holds_until_the_cluster_has_one() {
-        let access = Access::new(&SharedSetup::default(), vec![password("own")], false);
+        let access = Access::new(&SharedSetup::default(), vec![password("own")], Gate::default());
         assert!(access.needs_login() && is_password(&access, "own") && !is_password(&access, "other"));
         adopt(&access, &[]);
         assert!(access.needs_login(), "a cluster without one is told of it");
@@ -159,12 +165,14 @@ mod tests {
 
     #[test]
     fn without_a_password_only_this_machine_is_served() {
-        let access = Access::new(&SharedSetup::default(), Vec::new(), false);
+        let access = Access::new(&SharedSetup::default(), Vec::new(), Gate::default());
         let outside = SocketAddr::from(CLIENT).ip();
         assert!(!access.welcomes_without_login(outside));
         for here in ["127.0.0.1", "127.3.2.1", "::1", "::ffff:127.0.0.1"] {
             assert!(access.welcomes_without_login(here.parse().unwrap()), "{here}");
         }
         assert!(Access::default().welcomes_without_login(outside));
+        let certified = Gate { demands_certificates: true, ..Gate::default() };
+        assert!(Access::new(&SharedSetup::default(), Vec::new(), certified).welcomes_without_login(outside));
     }
 }

@@ -108,8 +108,7 @@ pub fn seed(mut source: Source, data: &Path, node: NodeId, shards: Option<u32>) 
         let folder = snapshots_dir(data, shard);
         for (from, file) in groups.iter().flat_map(|group| &group.files) {
             let to = folder.join(file.name.file_name());
-            let copy =
-                || std::io::copy(&mut std::fs::File::open(from)?, &mut std::fs::File::create_new(&to)?);
+            let copy = || std::io::copy(&mut std::fs::File::open(from)?, &mut super::create_file(&to)?);
             copy().map_err(disk_failed(&to))?;
             sync(&to).and_then(|()| verify_file(&to, file))?;
         }

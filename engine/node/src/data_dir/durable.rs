@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::error::DataDirError;
@@ -10,19 +10,35 @@ use super::error::DataDirError;
 /// The suffix of the temporary file that a small file is first written to.
 pub(super) const ASIDE_SUFFIX: &str = ".tmp";
 
+/// The mode of every small file: only its owner reads it, also in a directory that others may enter.
+const PRIVATE: u32 = 0o600;
+
 /// Replaces `dir/name` by `content`: written aside, synced, renamed, the directory synced. After a crash the file has
 /// the old content or the new one.
 pub(super) fn replace(dir: &Path, name: &str, content: &[u8]) -> Result<(), DataDirError> {
     let path = dir.join(name);
     let aside = dir.join(format!("{name}{ASIDE_SUFFIX}"));
     let written = (|| {
-        let mut file = fs::File::create(&aside)?;
+        let mut file =
+            fs::File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(&aside)?;
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&aside, &path)
     })();
     written.map_err(|source| DataDirError::io("write", &path, source))?;
     sync_dir(dir)
+}
+
+/// Takes the rights of other users from `dir/name` and from its temporary file, which an earlier release has
+/// left readable.
+pub(super) fn make_private(dir: &Path, name: &str) -> Result<(), DataDirError> {
+    for path in [dir.join(name), dir.join(format!("{name}{ASIDE_SUFFIX}"))] {
+        if fs::metadata(&path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0) {
+            fs::set_permissions(&path, fs::Permissions::from_mode(PRIVATE))
+                .map_err(|source| DataDirError::io("protect", &path, source))?;
+        }
+    }
+    Ok(())
 }
 
 /// Reads `dir/name`, at most `bytes_max` bytes; None if there is no such file.

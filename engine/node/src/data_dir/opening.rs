@@ -264,6 +264,9 @@ impl DataDir {
 
     /// The cluster's users and passwords, as this node's last run stored them.
     pub(crate) fn passwords(&self, like: &SharedSetup) -> Result<Valid, DataDirError> {
+        if let Err(error) = durable::make_private(&self.dir, PASSWORDS_FILE_NAME) {
+            tracing::warn!(%error, "other users of this machine can read the digests of the passwords");
+        }
         let setup = like.decode(&self.passwords.1).ok_or_else(|| no_passwords(&self.dir))?;
         Ok(Valid { version: self.passwords.0, setup })
     }

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use super::Options;
+
 /// Whether clients must show a certificate, if an authority for clients is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
@@ -10,6 +12,14 @@ pub enum ClientCertificates {
     /// A client without one is refused.
     #[default]
     Required,
+}
+
+impl Options {
+    /// Whether every client must show a certificate.
+    #[doc(hidden)]
+    pub fn demands_certificates(&self) -> bool {
+        self.tls_client_ca.is_some() && self.tls_client_certs == ClientCertificates::Required
+    }
 }
 
 impl FromStr for ClientCertificates {

@@ -226,9 +226,7 @@ impl Config {
             shards: shards_of(&options.data, self.shards()),
         };
         given.check().map_err(StartError::Settings)?;
-        if self.shares_process {
-            options.check_reach("Builder::secret", "call Builder::insecure").map_err(StartError::Settings)?;
-        }
+        options.check_reach("Builder::secret", "call Builder::insecure").map_err(StartError::Settings)?;
         let log = raftlog::Options {
             segment_bytes: self.segment_bytes,
             cap_bytes: self.log_bytes_max,

@@ -17,7 +17,13 @@ pub(super) fn settings(config: &Config) -> Vec<String> {
 }
     let (is_program, is_closed) = (config.machine.clone().of_program().is_some(), options.client.is_none());
     let of_redis = "on a machine of a program: it is for the keys of Redis";
-    unused!("without an address for clients", is_closed, advertise, close_connections, tls_cert, tls_only);
+    unused!("without an address for clients", is_closed, advertise, close_connections);
+    unused!(
+        "without an address for clients or pages",
+        is_closed && options.http.is_none(),
+        tls_cert,
+        tls_only
+    );
     unused!(
         "without clients of Redis",
         is_closed || is_program,

@@ -23,7 +23,7 @@ pub(crate) struct ClientTls {
     /// The authority that signs the certificates of clients.
     client_ca: Option<PathBuf>,
     client_certs: ClientCertificates,
-    /// Plain RESP is refused.
+    /// Plain connections are refused: by `tls_only`, or because they cannot show a certificate.
     pub(crate) is_required: bool,
     current: Mutex<Current>,
 }
@@ -60,7 +60,7 @@ impl ClientTls {
             key,
             client_ca: tls_client_ca.clone(),
             client_certs: *tls_client_certs,
-            is_required: *tls_only,
+            is_required: *tls_only || options.demands_certificates(),
             current: Mutex::new(Current { config, end, checksums, tried: Vec::new() }),
         }))
     }

@@ -8,6 +8,7 @@ mod asking;
 mod clients;
 #[cfg(feature = "tls")]
 pub mod files;
+mod pages;
 #[cfg(feature = "tls")]
 mod peers;
 #[cfg(not(feature = "tls"))]
@@ -22,6 +23,7 @@ mod sockets;
 pub mod words;
 
 pub use asking::AskError;
+pub(crate) use pages::PageStream;
 #[cfg(not(feature = "tls"))]
 pub(crate) use plain::{Sockets, Tls, TlsState, password_of};
 #[cfg(feature = "fuzzing")]

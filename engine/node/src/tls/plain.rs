@@ -20,6 +20,10 @@ impl Tls {
         None
     }
 
+    pub(crate) fn is_required(&self) -> bool {
+        false
+    }
+
     pub(crate) fn new(options: &Options, _secrets: &Secrets) -> Result<Tls, String> {
         let given = [
             ("password", options.password.is_some() || options.password_file.is_some()),

@@ -57,6 +57,11 @@ impl Tls {
         self.clients.as_ref()?.end()
     }
 
+    /// Whether plain connections of clients are refused.
+    pub(crate) fn is_required(&self) -> bool {
+        self.clients.as_ref().is_some_and(|tls| tls.is_required)
+    }
+
     /// Reads the files that a node's settings name.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::base::clock::now;
 use crate::base::io::{ClientData, Input};
 
 /// The first byte of a TLS handshake. Neither RESP nor the peer protocol begins with it.
-const HANDSHAKE: u8 = 0x16;
+pub(super) const HANDSHAKE: u8 = 0x16;
 
 /// The most handshakes that begin in one turn, as each costs the shard up to 2 ms. The others wait for later turns.
 const HANDSHAKES_PER_TURN: usize = 2;
@@ -383,7 +383,7 @@ impl Sockets {
                 return self.refuse(
                     entry,
                     TLS_ONLY,
-                    "a client does not speak TLS, which this node demands (--tls-only)",
+                    "a client does not speak TLS, which this node demands (--tls-only, --tls-client-ca)",
                 );
             }
             (_, true) => self.peers.as_ref().expect("a peer has an entry for its secret").answer(),

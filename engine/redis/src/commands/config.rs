@@ -141,6 +141,7 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         view.nodes().iter().find(|node| node.id == own.node).map_or(0, |node| node.shard_port(own.shard));
     let fixed = FIXED.iter().chain(&HARMLESS).map(|&(name, value)| match name {
         "client-query-buffer-limit" => (name, view.input_bytes_max().to_string().into()),
+        "protected-mode" if !view.is_protected() => (name, "no".into()),
         _ => (name, Cow::Borrowed(value)),
     });
     let databases = if view.redirect() == Redirect::Moved { 1 } else { DATABASES };

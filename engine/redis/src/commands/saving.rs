@@ -34,7 +34,11 @@ pub(super) const ROWS: &[Row] = &[
         "1.0.0",
         "Confirms that all acknowledged writes are on disk",
     ),
-    admin("sync", 1, |_| Plan::Sync).about("server", "1.0.0", "Sends all keys and functions as an RDB file"),
+    admin("sync", 1, |_| Plan::Sync).on_all_keys().about(
+        "server",
+        "1.0.0",
+        "Sends all keys and functions as an RDB file",
+    ),
 ];
 
 fn save_in_background<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

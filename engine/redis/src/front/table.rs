@@ -145,6 +145,11 @@ impl Row {
         self.mark(Mark::ForTools)
     }
 
+    /// Demands the right to read all keys, for a command that copies them out of the cluster.
+    pub const fn on_all_keys(self) -> Row {
+        self.touches(Touches::AllKeys)
+    }
+
     /// Whether it is [for tools](Row::for_tools).
     pub fn is_for_tools(&self) -> bool {
         self.is(Mark::ForTools)

@@ -149,6 +149,10 @@ pub trait ClusterView {
     fn call_statistics(&self) -> CallStatistics {
         CallStatistics::default()
     }
+    /// Whether this node refuses other hosts while the cluster has no password.
+    fn is_protected(&self) -> bool {
+        true
+    }
     /// The level of this node's log, by its name in Redis.
     fn log_level(&self) -> &'static str {
         "notice"

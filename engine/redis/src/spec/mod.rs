@@ -69,6 +69,8 @@ pub(crate) enum Touches {
     Patterns,
     /// All keys, if the function finds an option that can read any key.
     AnyKey(ByArgs<Option<&'static str>>),
+    /// All keys, which it copies out of the cluster.
+    AllKeys,
 }
 
 /// The facts about a command or subcommand.

@@ -280,6 +280,10 @@ impl ClusterView for View {
         all
     }
 
+    fn is_protected(&self) -> bool {
+        self.directory.access.is_protected()
+    }
+
     fn log_level(&self) -> &'static str {
         LogLevel::name()
     }

@@ -6,8 +6,8 @@
 mod history;
 mod request;
 
-use std::io::{self, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,6 +22,7 @@ use crate::directory::Directory;
 use crate::observe::metrics::{Format, Naming};
 use crate::observe::readiness::{Quorums, unready};
 use crate::observe::status;
+use crate::tls::PageStream;
 use history::History;
 use request::{Request, Waiting};
 
@@ -102,7 +103,8 @@ fn run(listener: &TcpListener, site: &Arc<Site>) {
 fn accept(listener: &TcpListener, site: &Arc<Site>) {
     let (under_way, mut waiting) = (Arc::new(AtomicUsize::new(0)), Waiting::default());
     loop {
-        match waiting.turn(listener, |stream, request| dispatch(stream, request, site, &under_way)) {
+        let take = |stream, request| dispatch(stream, request, site, &under_way);
+        match waiting.turn(listener, &site.directory.tls.0, take) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return, // it was shut down
             Err(error) => {
@@ -115,7 +117,7 @@ fn accept(listener: &TcpListener, site: &Arc<Site>) {
 }
 
 /// Answers probes and refusals at once, as they fit into any socket's buffer. Other pages get a thread.
-fn dispatch(stream: TcpStream, request: Option<Request>, site: &Arc<Site>, under_way: &Arc<AtomicUsize>) {
+fn dispatch(stream: PageStream, request: Option<Request>, site: &Arc<Site>, under_way: &Arc<AtomicUsize>) {
     let only_head = request.as_ref().is_some_and(|request| request.method == "HEAD");
     let short = match request {
         None => answer("400 Bad Request", "this is no request of HTTP/1, or a very long one\n".to_owned()),
@@ -153,10 +155,21 @@ impl Drop for Busy {
     }
 }
 
-fn serve(stream: TcpStream, request: &Request, site: &Site) -> io::Result<()> {
-    stream.set_nonblocking(false)?;
-    let is_known = is_login(&site.directory, stream.peer_addr()?, request.login.as_deref());
-    let answer = if is_known { page(request, site) } else { login_first() };
+/// Answers a request for a page, under the rules of the client port.
+fn serve(stream: PageStream, request: &Request, site: &Site) -> io::Result<()> {
+    stream.socket().set_nonblocking(false)?;
+    stream.socket().set_read_timeout(Some(TIMEOUT))?;
+    let (directory, from) = (&site.directory, stream.socket().peer_addr()?);
+    let answer = if stream.is_plain() && directory.tls.0.is_required() {
+        // The status is not 401, so that no browser asks for the password.
+        answer(FORBIDDEN, "this node serves its pages under TLS only: use https\n".to_owned())
+    } else if !directory.access.needs_login() && !directory.access.welcomes_without_login(from.ip()) {
+        answer(FORBIDDEN, "a cluster without a password shows its pages to this machine only\n".to_owned())
+    } else if is_login(directory, from, request.login.as_deref()) {
+        page(request, site)
+    } else {
+        login_first()
+    };
     send(stream, &answer, request.method == "HEAD")
 }
 
@@ -180,24 +193,20 @@ fn is_login(directory: &Directory, from: SocketAddr, login: Option<&str>) -> boo
     admission == Admission::Granted
 }
 
-fn send(mut stream: TcpStream, answer: &Answer, only_head: bool) -> io::Result<()> {
+fn send(mut stream: PageStream, answer: &Answer, only_head: bool) -> io::Result<()> {
     let Answer { status, kind, body } = answer;
     let demand = match *status {
         UNKNOWN => "WWW-Authenticate: Basic realm=\"ringraft\"\r\n",
         OTHER_METHOD => "Allow: GET, HEAD\r\n",
         _ => "",
     };
-    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.socket().set_write_timeout(Some(TIMEOUT))?;
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\
          X-Content-Type-Options: nosniff\r\n{demand}Connection: close\r\n\r\n",
         body.len()
     );
-    stream.write_all(head.as_bytes())?;
-    if !only_head {
-        stream.write_all(body.as_bytes())?;
-    }
-    stream.shutdown(Shutdown::Write)
+    stream.finish((head + if only_head { "" } else { body }).as_bytes())
 }
 
 fn answer(status: &'static str, body: String) -> Answer {
@@ -205,10 +214,11 @@ fn answer(status: &'static str, body: String) -> Answer {
 }
 
 const UNKNOWN: &str = "401 Unauthorized";
+const FORBIDDEN: &str = "403 Forbidden";
 const OTHER_METHOD: &str = "405 Method Not Allowed";
 
 fn login_first() -> Answer {
-    answer(UNKNOWN, "log in as default, with the password of the cluster\n".to_owned())
+    answer(UNKNOWN, "log in as a user that may run INFO\n".to_owned())
 }
 
 /// The answer to a probe: `yes`, or the reason against it.

@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::TIMEOUT;
+use crate::tls::{PageStream, Tls};
 
 /// The most connections with an incomplete request. A new one replaces the oldest, so idle ones cannot block a probe.
 const WAITING_MAX: usize = 64;
@@ -63,7 +64,9 @@ fn is_open_metrics(range: &str) -> bool {
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: PageStream,
+    /// A byte has arrived, so `stream` is of the right kind.
+    has_spoken: bool,
     bytes: Vec<u8>,
     deadline: Instant,
 }
@@ -76,9 +79,29 @@ enum Progress {
 }
 
 impl Connection {
+    /// Puts the connection under TLS if its first byte asks for that. `None`: it has failed.
+    fn choose_protocol(self, tls: &Tls) -> Option<Connection> {
+        let mut first = [0];
+        match self.stream {
+            PageStream::Plain(socket) if !self.has_spoken && matches!(socket.peek(&mut first), Ok(1)) => {
+                let stream = tls.page_stream(socket, first[0]).ok()?;
+                Some(Connection { stream, has_spoken: true, ..self })
+            }
+            stream => Some(Connection { stream, ..self }),
+        }
+    }
+
     /// Reads the bytes that have arrived, without waiting.
     fn advance(&mut self) -> Progress {
         let mut some = [0; 2048];
+        if !self.has_spoken {
+            // A first byte that arrives just now is left to `choose_protocol`.
+            return match self.stream.socket().peek(&mut some) {
+                Ok(1..) => Progress::Incomplete,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Progress::Incomplete,
+                Ok(0) | Err(_) => Progress::Malformed,
+            };
+        }
         loop {
             match self.stream.read(&mut some) {
                 Ok(count @ 1..) => self.bytes.extend_from_slice(&some[..count]),
@@ -109,11 +132,13 @@ impl Waiting {
     pub(super) fn turn(
         &mut self,
         listener: &TcpListener,
-        mut take: impl FnMut(TcpStream, Option<Request>),
+        tls: &Tls,
+        mut take: impl FnMut(PageStream, Option<Request>),
     ) -> io::Result<()> {
         self.wait(listener)?;
         let now = Instant::now();
-        for mut connection in std::mem::take(&mut self.0) {
+        for connection in std::mem::take(&mut self.0) {
+            let Some(mut connection) = connection.choose_protocol(tls) else { continue };
             match connection.advance() {
                 Progress::Whole(request) => take(connection.stream, Some(request)),
                 Progress::Malformed => take(connection.stream, None),
@@ -129,12 +154,18 @@ impl Waiting {
         if self.0.len() == WAITING_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Connection { stream, bytes: Vec::new(), deadline: now + TIMEOUT });
+        let stream = PageStream::Plain(stream);
+        self.0.push_back(Connection {
+            stream,
+            has_spoken: false,
+            bytes: Vec::new(),
+            deadline: now + TIMEOUT,
+        });
         Ok(())
     }
 
     fn wait(&self, listener: &TcpListener) -> io::Result<()> {
-        let streams = self.0.iter().map(|connection| PollFd::new(&connection.stream, PollFlags::IN));
+        let streams = self.0.iter().map(|connection| PollFd::new(connection.stream.socket(), PollFlags::IN));
         let mut sockets: Vec<_> = streams.chain([PollFd::new(listener, PollFlags::IN)]).collect();
         let left = self.0.front().map(|oldest| oldest.deadline.saturating_duration_since(Instant::now()));
         match poll(&mut sockets, left.and_then(|left| Timespec::try_from(left).ok()).as_ref()) {

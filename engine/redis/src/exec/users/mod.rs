@@ -163,6 +163,11 @@ impl User {
         can_log_in && self.permits(&[b"acl", b"setuser"])
     }
 
+    /// Whether this user may add a node, which receives all keys and users and can change them.
+    pub fn may_add_nodes(&self) -> bool {
+        self.permits(&[b"ringraft", b"member"]) && self.permits(&[b"acl", b"setuser"])
+    }
+
     /// Whether no command needs a check.
     #[inline]
     pub fn has_all_rights(&self) -> bool {

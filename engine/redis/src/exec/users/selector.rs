@@ -144,6 +144,9 @@ impl Selector {
                 let option = find_option(args)?;
                 return Some(Denial { reason: Reason::SortOption, place: 0, object: option.as_bytes() });
             }
+            Touches::AllKeys if !self.has_on_all_keys(READ) => {
+                return Some(Denial { reason: Reason::Key, place: 0, object: b"*" });
+            }
             _ => &[],
         };
         let are_patterns = matches!(row.touches, Touches::Patterns);
