@@ -11,7 +11,7 @@ pub struct Password([u8; 32]);
 
 impl Password {
     /// The password with this digest.
-    pub fn from_bytes(bytes: [u8; 32]) -> Password {
+    pub const fn from_bytes(bytes: [u8; 32]) -> Password {
         Password(bytes)
     }
 

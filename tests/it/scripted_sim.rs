@@ -270,6 +270,11 @@ fn users_hold_on_all_nodes() {
 }
 
 #[test]
+fn a_returning_node_awaits_the_newest_users() {
+    on_many_seeds(redis_scripts::a_returning_node_awaits_the_newest_users);
+}
+
+#[test]
 fn writers_wait_for_evictions() {
     on_many_seeds(redis_scripts::writers_wait_for_evictions);
 }

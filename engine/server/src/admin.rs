@@ -84,7 +84,7 @@ fn within<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 }
 
 fn member<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
-    if ask.args[2].eq_ignore_ascii_case(b"add") && !ask.session.user.may_add_nodes() {
+    if ask.args[2].eq_ignore_ascii_case(b"add") && !ask.session.may_add_nodes() {
         return refuse(
             ask.out,
             format_args!("NOPERM a new node gets all keys and users, so this user also needs +acl|setuser"),

@@ -64,6 +64,11 @@ impl Setup for RedisSetup {
         }
     }
 
+    fn admits_node(&self, password: Option<Password>) -> bool {
+        let user = self.0.default_user();
+        password.map_or(user.is_open(), |password| user.has_password(password)) && user.may_add_nodes()
+    }
+
     fn dataset_bytes_max(&self) -> u64 {
         self.0.settings.dataset_bytes_max
     }

@@ -5,6 +5,7 @@ use raft::NodeId;
 use super::{Hello, Identity, JoinAnswer, JoinRequest, Kind, Message, Refused, Welcome};
 use crate::forming::{FOUNDERS_MAX, Forming};
 use crate::frame::padded;
+use crate::password::Password;
 use crate::wire::{ClusterId, Fields, HANDSHAKE_VERSION, HandshakeError, HandshakeFault, Writer};
 
 /// The first bytes behind a message's checksum.
@@ -20,6 +21,7 @@ const KIND_WELCOME: u16 = 2;
 const KIND_REFUSED: u16 = 3;
 const KIND_JOIN_REQUEST: u16 = 4;
 const KIND_JOIN_ANSWER: u16 = 5;
+const KIND_JOIN_WITH_LOGIN: u16 = 6;
 const KIND_FORMING_FIRST: u16 = 16;
 
 pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
@@ -53,7 +55,8 @@ pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
             writer.u16(request.node.map_or(0, |node| node.0));
             writer.bytes(&[request.is_meant.into()]);
             writer.address(&request.peer);
-            KIND_JOIN_REQUEST
+            request.password.iter().for_each(|password| writer.bytes(password.bytes()));
+            if request.password.is_some() { KIND_JOIN_WITH_LOGIN } else { KIND_JOIN_REQUEST }
         }
         Message::JoinAnswer(answer) => {
             writer.u16(answer.node.0);
@@ -138,10 +141,13 @@ fn body_decode(kind: u16, fields: &mut Fields<'_>) -> Result<Message, HandshakeE
             let directory_version = fields.u64("the directory version")?;
             Message::Refused(Refused { code, reason, cluster_id, directory_version })
         }
-        KIND_JOIN_REQUEST => Message::JoinRequest(JoinRequest {
+        KIND_JOIN_REQUEST | KIND_JOIN_WITH_LOGIN => Message::JoinRequest(JoinRequest {
             node: Some(NodeId(fields.u16("the node")?)).filter(|node| node.0 > 0),
             is_meant: fields.array("whether it is meant")? != [0],
             peer: fields.address("the peer address")?,
+            password: (kind == KIND_JOIN_WITH_LOGIN)
+                .then(|| fields.array("the password").map(Password::from_bytes))
+                .transpose()?,
         }),
         KIND_JOIN_ANSWER => {
             let (node, [verdict, is_added, count]) =

@@ -15,6 +15,7 @@ pub use codec::{HANDSHAKE_BYTES_MAX, HANDSHAKE_HEADER_BYTES, HANDSHAKE_MAGIC};
 pub use judge::{Directory, KnownNode, Refusal, judge, judge_answer};
 
 use crate::forming::Forming;
+use crate::password::Password;
 pub use crate::wire::{
     Address, AddressError, ClusterId, HANDSHAKE_VERSION, HOST_BYTES_MAX, HandshakeError, HandshakeFault,
 };
@@ -147,6 +148,9 @@ pub struct JoinRequest {
     pub peer: Address,
     /// False: it only asks what the answer would be.
     pub is_meant: bool,
+    /// A password of the user `default`. It goes only to a member that has asked for one, so no release gets
+    /// a form that it does not know.
+    pub password: Option<Password>,
 }
 
 /// A member's answer to a [`JoinRequest`]. The connection is closed behind it.

@@ -84,6 +84,13 @@ fn messages() -> Vec<Message> {
             node: Some(NodeId(4)),
             peer: identity(4).client_address,
             is_meant: true,
+            password: None,
+        }),
+        Message::JoinRequest(JoinRequest {
+            node: None,
+            peer: identity(4).client_address,
+            is_meant: false,
+            password: Some(crate::password::Password::from_bytes([7; 32])),
         }),
         Message::JoinAnswer(JoinAnswer {
             node: NodeId(4),

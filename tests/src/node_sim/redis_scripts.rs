@@ -47,6 +47,24 @@ pub fn users_hold_on_all_nodes(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A right is withdrawn while a node is down. Commands that reach the node before its peers do are refused.
+pub fn a_returning_node_awaits_the_newest_users(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for away in 0..3 {
+        let other = (away + 1) % 3;
+        script.kill(away);
+        script.until_done(other, "ACL SETUSER default -incr -strlen");
+        script.restart(away);
+        script.send(away, &["STRLEN n".to_owned(), "INCR n".to_owned()]);
+        let replies = script.replies(2);
+        let is_refused = replies.iter().all(|reply| reply.error_code().is_some());
+        script.claim(is_refused, &format!("machine {away} answers {replies:?} by old rules"));
+        script.until_done(other, "ACL SETUSER default +@all");
+        script.until_done(away, "STRLEN n");
+    }
+    script.end();
+}
+
 /// Far above `maxmemory` a leader with a slow log takes few writes. All are done in the end, also under another leader.
 pub fn writers_wait_for_evictions(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {

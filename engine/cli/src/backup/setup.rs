@@ -33,7 +33,12 @@ pub(crate) fn missing(saved: &[u8], targets: &[SocketAddr], level: Level) -> Res
         return Ok(Vec::new());
     }
     ADDING.allowed_at(level).map_err(Failure::failed)?;
-    let own = fetch(targets)?;
+    let own = fetch(targets).map_err(|Failure { exit, error }| {
+        Failure::new(
+            exit,
+            error.context("the users and settings cannot be restored, and `--only data` goes without"),
+        )
+    })?;
     let (own, mut missing) =
         (items(&own).map(|item| (item.to_string(), item.words)).collect::<BTreeMap<_, _>>(), Vec::new());
     for item in items(saved) {

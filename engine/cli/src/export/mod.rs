@@ -44,7 +44,7 @@ pub(crate) struct ExportArgs {
     /// An empty server to fill and to keep up to date until Ctrl-C: `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` for TLS
     #[arg(long, value_name = "URL", group = "destination", conflicts_with = "partial")]
     follow: Option<String>,
-    /// A file whose first line is that server's password; unlike the URL it does not show in the list of processes
+    /// A file whose first line is that server's password
     #[arg(long, value_name = "FILE", conflicts_with = "out")]
     follow_password_file: Option<PathBuf>,
     /// The authority that has signed that server's certificate [default: the system's authorities]

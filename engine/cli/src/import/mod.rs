@@ -52,7 +52,7 @@ pub struct ImportArgs {
     /// A server to copy and then to follow until Ctrl-C: `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` for TLS
     #[arg(long, value_name = "URL", group = "source")]
     pub from: Option<String>,
-    /// A file whose first line is that server's password; unlike the URL it does not show in the list of processes
+    /// A file whose first line is that server's password
     #[arg(long, value_name = "FILE")]
     pub from_password_file: Option<PathBuf>,
     /// The authority that has signed that server's certificate [default: the system's authorities]

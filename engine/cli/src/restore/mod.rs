@@ -156,7 +156,9 @@ fn run_part(args: &RestoreArgs, origin: &Origin, only: Option<Part>) -> Result<(
         let targets = with_other_nodes(&targets)?;
         let missing = setup::missing(&saved.unwrap_or_default(), &targets, target.level);
         let missing = match missing {
-            Err(Failure { exit: tool::terminal::exit::Exit::Failed, error }) if has_data => {
+            Err(Failure { error, .. })
+                if has_data && redis::transfer::ADDING.allowed_at(target.level).is_err() =>
+            {
                 eprintln!(
                     "ringraft: warning: users and settings are left out, and `--only setup` restores them later: {error:#}"
                 );

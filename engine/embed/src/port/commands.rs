@@ -31,6 +31,8 @@ use crate::link::hub;
 const COMMANDS_PER_TURN: usize = 2048;
 /// The most words of a command. A list of too many passwords still fits, so that its refusal can name their limit.
 const ARGS_MAX: u32 = 64;
+/// The refusal of a provisional client's command.
+const NOT_CAUGHT_UP: &str = "CLUSTERDOWN this node has not caught up since its start";
 
 /// The requests that a turn has parsed, and what parsing needs of the node.
 pub(super) struct Asking {
@@ -77,6 +79,11 @@ impl Asking {
             Limits { bulk_bytes_max, args_max: ARGS_MAX, ..Limits::default() },
         );
         let access = &self.directory.access;
+        if !access.is_settled() {
+            client.provisional.get_or_insert_default();
+        } else if let Some(password) = client.provisional.take() {
+            client.is_logged_in = access.accepts(&password);
+        }
         client.is_logged_in |= !access.needs_login() && access.welcomes_without_login(client.address.ip());
         for _ in 0..COMMANDS_PER_TURN {
             if !client.can_parse() {
@@ -86,6 +93,11 @@ impl Asking {
                 .parser
                 .next(&input[at..], if client.is_logged_in { &limits } else { &Limits::STRANGERS })
             {
+                Parse::Command { args, .. }
+                    if client.provisional.is_some() && self.awaits_passwords(client.since, &args) =>
+                {
+                    client.awaits_passwords = true
+                }
                 Parse::Command { args, consumed } => {
                     at += consumed;
                     self.handle_command(client, &args);
@@ -102,11 +114,30 @@ impl Asking {
         client.input = input;
     }
 
+    /// Whether a command of a provisional client waits for the next tick, as a request would wait for a
+    /// leader.
+    #[cold]
+    fn awaits_passwords(&self, since: Time, args: &[&[u8]]) -> bool {
+        let is = |at: usize, name: &str| {
+            args.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        let is_answered = is(0, "auth")
+            || is(0, "ping")
+            || is(0, "ringraft") && is(1, "status")
+            || is(0, COMMAND) && self.directory.contact() == Contact::Unformed;
+        !is_answered && !self.directory.is_alone() && self.now < since + self.deadline
+    }
+
     fn handle_command(&mut self, client: &mut PortClient, args: &[&[u8]]) {
         let is = |at: usize, name: &str| args[at].eq_ignore_ascii_case(name.as_bytes());
         let (directory, access) = (&self.directory, &self.directory.access);
         let grows = directory.has_growing_map.load(Ordering::Relaxed);
         self.metrics().commands_total.add(1);
+        if let Some(given) = &mut client.provisional
+            && is(0, "auth")
+        {
+            args[args.len() - 1].clone_into(given);
+        }
         let operation = match args[1..] {
             [ref user @ .., password] if is(0, "auth") && access.needs_login() => {
                 if matches!(user, [] | [b"default"]) && access.accepts(password) {
@@ -139,6 +170,9 @@ impl Asking {
                 group
                     .map(|group| Operation::Ask(group, kind, bytes, in_words))
                     .ok_or_else(|| "ERR there is no such group".to_owned())
+            }
+            [_] if is(0, "ringraft") && is(1, "moment") && client.provisional.is_some() => {
+                Err(NOT_CAUGHT_UP.to_owned())
             }
             [_] if is(0, "ringraft") && is(1, "moment") && directory.table().has_grown() => {
                 client.operation = Some(pass_on);
@@ -183,6 +217,9 @@ impl Asking {
     fn operate(&mut self, client: &mut PortClient, operation: Operation) {
         let reply_to = ReplyTo::whole(client.socket, 0);
         match operation {
+            Operation::Ask(..) | Operation::Files(_) if client.provisional.is_some() => {
+                client.refuse(NOT_CAUGHT_UP)
+            }
             Operation::Ask(group, kind, bytes, in_words) => {
                 client.operation = Some(in_words);
                 self.ask(group, kind, reply_to, bytes);
@@ -298,6 +335,9 @@ impl Asking {
                 return client.dismiss("TRYAGAIN it reaches no quorum of its cluster");
             }
             (_, Err(too_low)) => return client.dismiss(&format!("TRYAGAIN {too_low}")),
+            _ if client.provisional.is_some() => {
+                return client.dismiss("TRYAGAIN it has not caught up since its start");
+            }
             _ => client.is_greeted = true,
         }
         let mut nodes = directory.nodes.all().to_vec();

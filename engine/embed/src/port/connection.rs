@@ -26,8 +26,13 @@ const LOGIN_TIME: Duration = Duration::from_secs(10);
 pub(super) struct PortClient {
     pub(super) socket: SocketId,
     pub(super) address: SocketAddr,
-    since: Time,
+    pub(super) since: Time,
     pub(super) is_logged_in: bool,
+    /// Its next command waits until the node knows whether the passwords have changed since its last run.
+    pub(super) awaits_passwords: bool,
+    /// Set while it is judged by the passwords of that run: the last password that it has given, if any. It
+    /// may only look at the node meanwhile.
+    pub(super) provisional: Option<Vec<u8>>,
     /// It is a client of the library, and no tool.
     pub(super) is_greeted: bool,
     pub(super) parser: Parser,
@@ -55,6 +60,8 @@ impl PortClient {
             address,
             since,
             is_logged_in: false,
+            awaits_passwords: false,
+            provisional: None,
             is_greeted: false,
             parser: Parser::new(),
             input: Vec::new(),
@@ -94,6 +101,7 @@ impl PortClient {
     pub(super) fn can_parse(&self) -> bool {
         let unsent_max = if self.is_logged_in { HELD_BYTES } else { 4096 };
         self.has_input
+            && !self.awaits_passwords
             && self.operation.is_none()
             && self.calls.0 < 2 * CALLS_MAX
             && self.calls.1 < HELD_BYTES

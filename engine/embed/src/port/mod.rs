@@ -192,6 +192,9 @@ impl Front for Port {
     fn tick(&mut self, actions: &mut Vec<Action>) {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
+        for (slot, client) in &mut self.clients {
+            self.touched.extend(std::mem::take(&mut client.awaits_passwords).then_some(*slot));
+        }
         self.asking.metrics().clients.set(self.clients.len() as u64);
         self.serve_watchers();
     }

@@ -1,6 +1,13 @@
 //! The passwords, secrets and certificates that a node's settings name, read once before its directory is touched.
 
-use super::{Access, Gate};
+use std::net::SocketAddr;
+
+use net::password::Password;
+use runtime::Owner;
+
+use super::Access;
+use super::gate::{Gate, PeerRule};
+use super::replacement::Replacement;
 use crate::app::{SharedSetup, Valid};
 use crate::base::level::Level;
 use crate::data_dir::Identity;
@@ -14,6 +21,7 @@ const CHECKS_LINES: Level = Level(3);
 #[derive(Clone)]
 pub struct Credentials {
     passwords: Vec<Secret>,
+    gate: Gate,
     pub(crate) tls: Tls,
 }
 
@@ -43,7 +51,7 @@ impl Credentials {
             let (passwords, secrets) = (passwords.meant.len(), secrets.meant.len());
             tracing::info!(passwords, secrets, "read the passwords and secrets of this node");
         }
-        Ok(Credentials { passwords: passwords.meant, tls })
+        Ok(Credentials { passwords: passwords.meant, gate: Gate::of(options), tls })
     }
 
     /// Sends a message to the peer port of a node, proves the secret to it, and waits for its answer.
@@ -52,14 +60,23 @@ impl Credentials {
     /// There is no answer.
     pub fn ask(
         &self,
-        node: std::net::SocketAddr,
+        node: SocketAddr,
         message: &net::handshake::Message,
     ) -> Result<net::handshake::Message, crate::tls::AskError> {
         self.tls.ask(node, message)
     }
 
+    /// The passwords that this node shows to the member at `address` in order to join. Another user's process
+    /// at that port gets none.
+    pub(crate) fn logins_for(&self, address: SocketAddr) -> Vec<Password> {
+        let is_stranger = self.gate.peers == PeerRule::SameUser
+            && matches!(runtime::owner_of_listener(address), Ok(Owner::OtherUser));
+        let passwords = self.passwords.iter().filter(|_| !is_stranger);
+        passwords.filter_map(|clear| password_of(clear.reveal().as_bytes())).collect()
+    }
+
     /// The access rules of the client ports. `cluster` has the passwords stored by this node's last run.
-    pub(crate) fn access(&self, options: &Options, first: &SharedSetup, cluster: Valid) -> Access {
+    pub(crate) fn access(&self, data: &std::path::Path, first: &SharedSetup, cluster: Valid) -> Access {
         let digest = |mark: &str, clear: &Secret| {
             password_of([mark, clear.reveal()].concat().as_bytes())
                 .expect("a build without cryptography has refused them")
@@ -73,8 +90,9 @@ impl Credentials {
                  redis-cli -a \"$(printf '\\357\\273\\277')PASSWORD\" CONFIG SET requirepass PASSWORD"
             );
         }
-        let access =
-            Access::new(first, self.passwords.iter().map(|own| digest("", own)).collect(), Gate::of(options));
+        let own = Vec::from_iter(self.passwords.iter().map(|own| digest("", own)));
+        let replacement = Replacement::find(data, &own, &cluster.setup).into();
+        let access = Access { replacement, ..Access::new(first, own, self.gate) };
         access.adopt(cluster);
         access
     }

@@ -1,30 +1,38 @@
 //! The right to use the client ports of this node: the cluster's users, and the rule without a password.
 //!
 //! Users belong to the cluster, in group 0. A node's own password (`--password`) is valid on that node at once, and
-//! becomes the cluster's if the cluster has none. From then on only group 0 decides which passwords are valid.
+//! becomes the cluster's if the cluster has none. From then on group 0 decides which passwords are valid, and
+//! a node's own count only when they change (`replacement.rs`).
 
 mod credentials;
 mod gate;
+mod peers;
+mod replacement;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use net::handshake::JoinRequest;
 use net::link::LogBudget;
 use net::password::Password;
 use raft::Time;
 
 use crate::app::{SharedSetup, Valid};
+use crate::members::PasswordChange;
 
 pub use credentials::Credentials;
 use gate::Gate;
+use replacement::Replacement;
 
 /// The login rules that the shards and the HTTP pages consult.
 #[derive(Debug)]
 pub struct Access {
     /// The passwords that this node was started with.
     own: Vec<Password>,
+    /// Set while those are still to replace the cluster's.
+    replacement: Mutex<Option<Replacement>>,
     gate: Gate,
     valid: RwLock<Valid>,
     needs_login: AtomicBool,
@@ -49,6 +57,7 @@ impl Access {
             needs_login: AtomicBool::new(!own.is_empty()),
             valid: RwLock::new(Valid { version: 0, setup: first.with_passwords(own.clone()) }),
             own,
+            replacement: Mutex::new(None),
             gate,
             is_cluster_s: AtomicBool::new(false),
             is_settled: AtomicBool::new(false),
@@ -80,6 +89,15 @@ impl Access {
         }
     }
 
+    /// Logs that a node was not allowed to join, at a limited rate.
+    pub(crate) fn note_refused_node(&self, now: Time, request: &JoinRequest) {
+        // Every node first asks without a password.
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suppressed) = request.password.and_then(|_| refusals.allow(now)) {
+            tracing::warn!(peer = %request.peer, suppressed, "refused the login of a node that wants to join");
+        }
+    }
+
     /// Whether a connection from `from` is served while there is no password.
     pub fn welcomes_without_login(&self, from: IpAddr) -> bool {
         !self.is_protected() || from.to_canonical().is_loopback()
@@ -95,6 +113,13 @@ impl Access {
         let mut valid = self.valid.write().unwrap_or_else(PoisonError::into_inner);
         if version < valid.version {
             return;
+        }
+        let mut replacement = self.replacement.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(ended) = replacement.take_if(|replacement| replacement.old != setup.passwords()) {
+            ended.finish(&self.own);
+        }
+        if replacement.is_some() {
+            setup = setup.with_passwords(self.own.clone());
         }
         let was_cluster_s = self.is_cluster_s.fetch_or(setup.needs_login(), Ordering::Relaxed);
         if !was_cluster_s && !self.own.iter().all(|own| setup.passwords().contains(own)) {
@@ -116,8 +141,21 @@ impl Access {
         is_new.then(|| self.own.clone())
     }
 
+    /// The change that gives the cluster this node's new passwords, once it is known to have the old ones.
+    pub(crate) fn replacement(&self) -> Option<PasswordChange> {
+        let replacement = self.replacement.lock().unwrap_or_else(PoisonError::into_inner);
+        let old = &replacement.as_ref().filter(|_| self.is_settled())?.old;
+        let remove = old.iter().copied().filter(|old| !self.own.contains(old)).collect();
+        Some(PasswordChange { remove, add: self.own.clone(), clear: false })
+    }
+
+    /// Whether [`Access::valid`] has passwords of this node that the cluster has not taken yet.
+    pub(crate) fn has_own_passwords(&self) -> bool {
+        self.offer().is_some() || self.replacement.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Records that this node has caught up with the setup that the cluster had at the node's start.
-    pub(crate) fn settle(&self) {
+    pub fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
     }
 

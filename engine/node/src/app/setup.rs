@@ -30,6 +30,9 @@ pub trait Setup: Any + Debug + Send + Sync {
     /// Whether a reader may see the pages about a node, with a user's name and password or without.
     fn admit_to_pages(&self, login: Option<(&[u8], Password)>) -> Admission;
 
+    /// Whether a client could add a node as the user `default`, with this password or without one.
+    fn admits_node(&self, password: Option<Password>) -> bool;
+
     /// The limit for the sum of all groups' keys, or 0.
     fn dataset_bytes_max(&self) -> u64 {
         0
@@ -137,5 +140,9 @@ impl Setup for Passwords {
     fn admit_to_pages(&self, login: Option<(&[u8], Password)>) -> Admission {
         let is_known = login.is_some_and(|(user, password)| user == b"default" && self.0.contains(&password));
         if is_known || !self.needs_login() { Admission::Granted } else { Admission::WrongLogin }
+    }
+
+    fn admits_node(&self, password: Option<Password>) -> bool {
+        !self.needs_login() || password.is_some_and(|password| self.0.contains(&password))
     }
 }

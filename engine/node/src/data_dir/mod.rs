@@ -28,6 +28,7 @@ mod durable;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
+pub(crate) mod given;
 pub(crate) mod held;
 mod identity;
 mod lease;

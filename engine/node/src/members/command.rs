@@ -356,6 +356,8 @@ pub enum Verdict {
     NoMove = 13,
     /// The disk of group 0's leader has no room for the keys of a split.
     NoRoom = 14,
+    /// A member's own answer to a node that wants to join, and has proved neither the secret nor a password.
+    NeedsLogin = 15,
 }
 
 impl Verdict {
@@ -377,6 +379,7 @@ impl Verdict {
             Verdict::TooManyGroups,
             Verdict::NoMove,
             Verdict::NoRoom,
+            Verdict::NeedsLogin,
         ]
         .into_iter()
         .find(|verdict| *verdict as u8 == byte)
@@ -462,7 +465,7 @@ mod tests {
     #[test]
     fn verdicts_are_no_errors_of_resp() {
         let known: Vec<Verdict> = (0..=255).filter_map(Verdict::from_byte).collect();
-        assert_eq!(known.len(), 15);
+        assert_eq!(known.len(), 16);
         assert!(known.iter().all(|verdict| (*verdict as u8) < 32));
     }
 }

@@ -56,6 +56,7 @@ pub(super) fn verdict_in_words(answer: &[u8], out: &mut Vec<u8>) -> Option<()> {
         Verdict::NoRoom => {
             "NOROOM the disk has too little room for a split, which needs a copy of the keys that move and the log of another shard"
         }
+        Verdict::NeedsLogin => "NOAUTH Authentication required.",
         Verdict::NoNode | Verdict::Outdated => "ERR no node can have this id",
         Verdict::NotStopped => {
             let error = SkipError::NotStopped(names_behind(answer));

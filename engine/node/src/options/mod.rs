@@ -204,7 +204,7 @@ options! {
     check_at_start_mib: Mib, "MIB", Is("128"), 1..=1048576;
     /// The log and the snapshot files are read and verified at this interval, so that rot is found while other nodes can mend it
     scrub_every: Duration, "TIME", Is("24h"), 1000..=18446744073709551615;
-    /// The password that clients must log in with. It holds for the whole cluster, once that has one: CONFIG SET requirepass changes it everywhere
+    /// The password that clients must log in with. It holds for the whole cluster: CONFIG SET requirepass, or a restart with another one, changes it everywhere
     password: Option<Secret>, "PASSWORD", Found("");
     /// A file with a password in each line and no comments: all of them are valid
     password_file: Option<PathBuf>, "FILE", Found("");
@@ -218,13 +218,13 @@ options! {
     tls_cert: Option<PathBuf>, "FILE", Found("");
     /// The private key of --tls-cert
     tls_key: Option<PathBuf>, "FILE", Found("");
-    /// Refuse clients that do not speak TLS
+    /// Refuse clients that do not speak TLS, and serve only the probes under plain HTTP
     tls_only: bool, "BOOL", Is("false");
-    /// The authority that signs the certificates that clients have to show
+    /// The authority that signs the certificates that clients have to show; plain connections are then refused
     tls_client_ca: Option<PathBuf>, "FILE", Found("");
     /// Whether clients without a certificate are refused (required) or let in, too (optional)
     tls_client_certs: ClientCertificates, "HOW", Is("required");
-    /// Serve every client that reaches this node, without a password and without proof that a peer belongs to the cluster
+    /// Serve other hosts while there is no password, and take any process as a peer while there is no secret
     insecure: bool, "BOOL", Is("false");
 }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use net::link::LogBudget;
 use raft::Time;
-use runtime::{Context, Disk as _, Event, ListenerId, Mailbox, MailboxSender, RealDisk, Ring, SocketId};
+use runtime::{
+    Context, Disk as _, Event, ListenerId, Mailbox, MailboxSender, Owner, RealDisk, Ring, SocketId,
+};
 use snapshot::{Pager, Pause};
 
 use super::Shard;
@@ -258,6 +260,9 @@ impl Driver {
                 }
             }
             Event::Accepted { listener, socket } if Some(listener) == self.listeners.peer => {
+                if !self.admits_caller(socket) {
+                    return self.ring.close(socket);
+                }
                 self.sockets.accept_peer(socket);
                 Input::PeerAccepted { socket }
             }
@@ -268,7 +273,7 @@ impl Driver {
                 }
                 return;
             }
-            Event::Connected { socket } => Input::Connected { socket },
+            Event::Connected { socket } => self.connected(socket),
             Event::Received { socket, data } => Input::ClientData { socket, data: ClientData::Pooled(data) },
             Event::ReceivedInto { socket, buffer, filled } => Input::PeerData { socket, buffer, filled },
             Event::Sent { socket, parts } => Input::Sent { socket, parts },
@@ -284,6 +289,35 @@ impl Driver {
             Event::SendFailed { socket, .. } => Input::SendFailed { socket },
         };
         self.inputs.push(input);
+    }
+
+    /// Whether a connection to the peer port comes from a process that may be a peer.
+    #[cold]
+    fn admits_caller(&mut self, socket: SocketId) -> bool {
+        let ends = self.ring.peer_address(socket).zip(self.ring.local_address(socket));
+        let owner = || ends.map_or(Ok(Owner::Nobody), |(from, to)| runtime::owner_of_caller(from, to));
+        let checked = self.shard.turn.directory.access.check_peer(owner);
+        if let Err(Some(reason)) = &checked
+            && let Some(suppressed) = self.accept_log.allow(now())
+        {
+            tracing::warn!(suppressed, "turned a caller on the peer port away: {reason}");
+        }
+        checked.is_ok()
+    }
+
+    /// The input for a dial without TLS that has succeeded. Any user can listen at the port of a stopped
+    /// node.
+    #[cold]
+    fn connected(&mut self, socket: SocketId) -> Input {
+        let local = self.ring.peer_address(socket).filter(|peer| peer.ip().to_canonical().is_loopback());
+        let access = &self.shard.turn.directory.access;
+        match local.map_or(Ok(()), |peer| access.check_peer(|| runtime::owner_of_listener(peer))) {
+            Ok(()) => Input::Connected { socket },
+            Err(reason) => {
+                self.ring.close(socket);
+                Input::NotConnected { socket, reason: reason.unwrap_or_else(|| "it has stopped".to_owned()) }
+            }
+        }
     }
 
     fn accept(&mut self, socket: SocketId) -> Input {

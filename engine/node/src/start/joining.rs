@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use net::forming::{FOUNDERS_MAX, MEMBERS_MAX};
 use net::handshake::{self, ClusterId, Hello, JoinAnswer, JoinRequest, Message};
+use net::password::Password;
 use raft::NodeId;
 
 use super::config::Config;
@@ -105,12 +106,32 @@ impl Asker {
         let found = patiently(|| own.resolve()).map_err(|error| wrong(&error))?;
         let peer =
             handshake::Address::new(&found.ip().to_string(), found.port()).map_err(|error| wrong(&error))?;
-        Ok(Asker { credentials, member, request: JoinRequest { node, peer, is_meant: false } })
+        Ok(Asker {
+            credentials,
+            member,
+            request: JoinRequest { node, peer, is_meant: false, password: None },
+        })
     }
 
-    /// Asks what the cluster would say.
+    /// Asks what the cluster would say. A member that demands a login gets each of this node's passwords.
     pub fn ask(&self) -> Result<JoinAnswer, JoinError> {
-        let question = Message::JoinRequest(self.request.clone());
+        let passwords = std::iter::once_with(|| self.credentials.logins_for(self.member)).flatten();
+        for password in [None].into_iter().chain(passwords.map(Some)) {
+            let answer = self.ask_with(password)?;
+            if Verdict::from_byte(answer.verdict) != Some(Verdict::NeedsLogin) {
+                return Ok(answer);
+            }
+        }
+        Err(JoinError::Refused(format!(
+            "--join {}: the cluster takes only a node with the password of the user default (--password-file). If \
+             that user may not change users, or clients need certificates, give all nodes a secret (--secret-file), \
+             or use `ringraft member add`",
+            self.member
+        )))
+    }
+
+    fn ask_with(&self, password: Option<Password>) -> Result<JoinAnswer, JoinError> {
+        let question = Message::JoinRequest(JoinRequest { password, ..self.request.clone() });
         let attempt = || match self.credentials.ask(self.member, &question) {
             Err(error @ AskError::Unreachable(_)) => Err(error),
             answer => Ok(answer),

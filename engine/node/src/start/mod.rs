@@ -65,7 +65,7 @@ impl Prepared {
             config.node(),
             (placement, data_dir.table()),
             addresses,
-            credentials.access(&config.options, setup, passwords),
+            credentials.access(&config.options.data, setup, passwords),
         );
         directory.machine = MachineFacts::new(
             &config.machine,

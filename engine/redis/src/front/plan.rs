@@ -310,6 +310,17 @@ pub fn is_paused(session: &Session, args: &[&[u8]], view: &dyn ClusterView, hold
     })
 }
 
+/// Whether a command concerns only its connection or this node's state, or is refused whatever the users are.
+pub fn is_about_node(session: &Session, args: &[&[u8]], view: &dyn ClusterView) -> bool {
+    let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
+    row.filter(|_| !session.is_sentinel).is_none_or(|row| {
+        let is_harmless = row.has(Flag::Loading) && !row.has(Flag::Admin) && !row.has(Flag::PubSub);
+        let asks_group =
+            matches!(row.full_name, "exec" | "watch" | "cluster|countkeysinslot" | "cluster|getkeysinslot");
+        is_harmless && !asks_group || row.has(Flag::NoAuth) || row.full_name == "ping"
+    })
+}
+
 /// A command that consists of subcommands only.
 pub fn container<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     wrong_arity(ask.out, ask.row.full_name)

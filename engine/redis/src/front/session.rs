@@ -134,6 +134,17 @@ impl Session {
         self.login == Login::Missing && !self.is_sentinel && setup.needs_login()
     }
 
+    /// Whether its user [may add a node](User::may_add_nodes).
+    pub fn may_add_nodes(&self) -> bool {
+        self.user.may_add_nodes()
+    }
+
+    /// Whether it has given a password that `setup` may no longer accept.
+    pub fn may_lose_login(&self, setup: &Setup) -> bool {
+        self.login == Login::Given
+            && setup.user(&self.user.name).is_none_or(|user| !user.keeps_logins_of(&self.user))
+    }
+
     /// Adopts its user's new rights. False: it must end, as the user is gone or may not keep its
     /// subscriptions.
     pub fn follow(&mut self, setup: &Setup) -> bool {

@@ -1,11 +1,13 @@
 //! The machine that the process runs on: whether shards can start there (`check`, `refusal`), what the process claims
-//! (`claims`), which cores serve its disk (`interrupts`), and what it may use and has used (`limits`, `usage`, `cores`).
+//! (`claims`), whose a socket is (`owners`),
+//! which cores serve its disk (`interrupts`), and what it may use and has used (`limits`, `usage`, `cores`).
 
 mod check;
 mod claims;
 mod cores;
 mod interrupts;
 mod limits;
+mod owners;
 pub(crate) mod refusal;
 mod usage;
 
@@ -15,5 +17,6 @@ pub use claims::{DirLock, LockError, bind, lock_dir, share_dir};
 pub use cores::{CoreLoad, CoreMeter, MeteredThread};
 pub use interrupts::prefer_cpus_of_disk;
 pub use limits::{Limits, memory_available, spare_small_memory};
+pub use owners::{Owner, owner_of_caller, owner_of_listener};
 pub use refusal::StartError;
 pub use usage::Usage;

@@ -72,6 +72,8 @@ struct Clients {
     /// Connections accepted since the start. Client ids are made from it.
     accepted: u64,
     unauthenticated: Unauthenticated,
+    /// The users in force may be older than the node's start: see `connection/provisional.rs`.
+    has_old_users: bool,
     parser_limits: Limits,
     /// A longer request travels in pieces.
     entry_bytes_max: usize,
@@ -122,6 +124,8 @@ impl Clients {
             connections: Connections::new(settings, table, Arc::clone(&shared)),
             accepted: 0,
             unauthenticated: Unauthenticated::default(),
+            has_old_users: !settings.directory.access.is_settled()
+                && !runtime::mutant!("setup.trusted_at_start"),
             parser_limits: connection::limits::of_parser(settings.memory_bytes),
             entry_bytes_max: settings.entry_bytes_max,
             input_limits,
@@ -323,7 +327,7 @@ impl Clients {
     /// Does the work that time makes due: blocking commands, migrations, the end of a pause, and the timeouts
     /// of connections.
     pub(crate) fn expire(&mut self, now: Time, actions: &mut Vec<Action>) {
-        self.unauthenticated.settle(&mut self.connections, &self.directory.access);
+        self.review_provisional(now, actions);
         self.unauthenticated
             .review(&self.connections)
             .into_iter()

@@ -62,6 +62,7 @@ impl Fixture {
         let data_dir = open_data_dir(&config, &mut node::data_dir::system_random).unwrap();
         let settings = Prepared::new(&config, data_dir).unwrap().settings(0, &config, [7; 24]);
         settings.directory.raise_level(settings.supports);
+        settings.directory.access.settle();
         let mut fixture = Fixture {
             clients: Clients::new(&settings, Arc::new(Shared::new(1))),
             socket: SocketId::simulated(1, 1),

@@ -63,6 +63,10 @@ fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
         Engine::builder(1, dir.path()).peer(1, peer).client(open).start(Map::machine),
         "Builder::password",
     );
+    assert_says(
+        Engine::builder(1, dir.path()).peer(1, peer).peer_listen(open).start(Map::machine),
+        "Builder::secret",
+    );
     assert_says(node(1, dir.path(), &[peer]).client(open).start(Map::machine), "Builder::password");
     assert_says(node(1, dir.path(), &[peer]).peer_listen(open).start(Map::machine), "Builder::secret");
     assert_says(node(1, dir.path(), &[peer]).peers("2=nowhere:none").start(Map::machine), "2=nowhere:none");
@@ -86,6 +90,34 @@ fn a_port_for_other_hosts_wants_a_login_unless_the_program_says_otherwise() {
         "{said}"
     );
     assert!(connect("second").is_ok() && connect("first password").is_err());
+}
+
+#[test]
+fn a_returning_node_obeys_no_password_that_was_withdrawn_meanwhile() {
+    let (dir, peers, ports) = (tempfile::tempdir().unwrap(), addresses::<3>(), addresses::<3>());
+    let start = |id: u16| {
+        let settings = node(id, dir.path(), &peers).client(ports[usize::from(id) - 1]).password("old");
+        settings.start(Map::machine).unwrap()
+    };
+    let send = |at: usize, lines: &str| {
+        let mut tool = TcpStream::connect(ports[at]).unwrap();
+        tool.write_all(lines.as_bytes()).and_then(|()| tool.shutdown(Shutdown::Write)).unwrap();
+        tool
+    };
+    let said = |tool| std::io::read_to_string(tool).unwrap();
+    let [one, two, three] = [1, 2, 3].map(start);
+    ready(&three);
+    drop(three);
+    until(|| said(send(0, "AUTH old\r\nCONFIG SET requirepass new\r\n")).starts_with("-WRONGPASS"));
+    drop((one, two));
+
+    let three = start(3);
+    let early = send(2, "AUTH old\r\nCONFIG SET requirepass taken\r\n");
+    let _others = [1, 2].map(start);
+    let replies = said(early);
+    assert!(replies.starts_with("+OK\r\n-"), "{replies}");
+    ready(&three);
+    until(|| said(send(2, "AUTH new\r\n")) == "+OK\r\n");
 }
 
 #[cfg(feature = "cli")]

@@ -46,10 +46,10 @@ use super::log::ShardLog;
 use super::message::ShardMessage;
 use super::peers::Peers;
 use super::turn::Turn;
-use crate::base::level::Level;
+use crate::base::level::{Level, PASSWORDS};
 use crate::directory::Contact;
 use crate::directory::claim::Trust;
-use crate::members::{Command, Members};
+use crate::members::{Command, Members, Verdict};
 use bootstrap::Bootstrap;
 use level_wait::LevelWait;
 use levels::Levels;
@@ -104,11 +104,21 @@ impl ClusterDriver {
 
     /// The answer to a node that wants to join, and the addition that is due. It names this node's present address, which group 0 may still lack.
     pub(super) fn answer_join(&self, turn: &Turn, request: &JoinRequest) -> (JoinAnswer, Option<Command>) {
+        let access = &turn.directory.access;
+        if !access.admits_node(request.password) {
+            access.note_refused_node(turn.now, request);
+            let (node, verdict) = (request.node.unwrap_or(NodeId(0)), Verdict::NeedsLogin as u8);
+            return (JoinAnswer { node, verdict, is_added: false, others: Vec::new() }, None);
+        }
         let mut members = self.current().cloned().unwrap_or_default();
         if let Some(moved) = reports::address(turn, &members) {
             members.carry_out(members.version, moved);
         }
-        members.answer_join(request)
+        // The cluster may have got a password while this node was down.
+        let knows_rules = access.has_secret() || access.is_settled();
+        // A peer would end a claim on this node, and would serve the cluster that was founded by accident.
+        let is_meant = request.is_meant && knows_rules && turn.directory.trust() == Trust::Full;
+        members.answer_join(&JoinRequest { is_meant, ..request.clone() })
     }
 
     /// Starts the groups if the cluster has formed in an earlier start. Shard 0 begins the bootstrap in any
@@ -337,14 +347,22 @@ impl ClusterDriver {
     /// On shard 0, with each heartbeat: reviews this node's fitness, and its contact with the cluster.
     pub(super) fn examine(&mut self, turn: &Turn, peers: &mut Peers) {
         self.examiner.review(turn, peers, peers.has_lost_disk && turn.directory.nodes.cluster() == [0; 16]);
-        // Without a leader of group 0, the peers have the newest setup that there is.
-        if !turn.directory.access.is_settled()
-            && turn.directory.contact() == Contact::Steady
-            && turn.directory.is_down(turn.now, raft::GroupId(0))
-            && !peers.has_newer_setup(turn)
-        {
+        if !turn.directory.access.is_settled() && self.has_newest_setup(turn, peers) {
             turn.directory.access.settle();
         }
+    }
+
+    /// Whether this node has every change of the users and settings that was acknowledged before its start.
+    fn has_newest_setup(&self, turn: &Turn, peers: &Peers) -> bool {
+        let (directory, group) = (&turn.directory, raft::GroupId(0));
+        // A follower knows of commits only as far as its own log goes, so the leader's heartbeat must agree.
+        let leader = directory.groups.get(group).and_then(|facts| facts.leader);
+        let follows_leader = self.members.is_some()
+            && directory.knows_members()
+            && leader.is_some_and(|leader| leader == turn.node() || peers.has_told_setup(leader));
+        // Without a leader of group 0, the peers have the newest setup that there is.
+        let lacks_leader = || directory.contact() == Contact::Steady && directory.is_down(turn.now, group);
+        (follows_leader || lacks_leader()) && !peers.has_newer_setup(turn)
     }
 
     /// With each heartbeat: takes the next step of any change, and reports to group 0 and to the log.
@@ -396,10 +414,11 @@ impl ClusterDriver {
         for number in groups.numbers() {
             is_unsettled |= reconfiguring::reconfigure(turn, log, peers, groups, number, members);
         }
-        turn.directory.access.settle();
         if turn.shard != 0 {
             return is_unsettled;
         }
+        is_unsettled |=
+            turn.directory.access.has_own_passwords() && turn.directory.allows(&PASSWORDS).is_ok();
         if let Some(command) = self.reports.password(turn) {
             Intake { turn, log, peers, groups }.propose_to_members(&command);
         }

@@ -108,8 +108,13 @@ impl Reports {
         take_due(&mut self.placing, now, REPEAT_AFTER)
     }
 
-    /// The password that this node was started with, for a cluster that has none.
+    /// The passwords that this node was started with: for a cluster that has none, or in place of the
+    /// cluster's.
     pub(super) fn password(&mut self, turn: &Turn) -> Option<Command> {
+        if let Some(change) = turn.directory.access.replacement() {
+            return take_due(&mut self.password, turn.now, REPEAT_AFTER)
+                .then_some(Command::Passwords(change));
+        }
         let add = turn.directory.access.offer().filter(|_| turn.directory.allows(&PASSWORDS).is_ok())?;
         take_due(&mut self.password, turn.now, REPEAT_AFTER).then(|| {
             match turn.directory.allows(&FIRST_PASSWORDS) {

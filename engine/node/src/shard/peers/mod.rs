@@ -235,6 +235,13 @@ impl Peers {
             && !runtime::mutant!("setup.stale_at_leader")
     }
 
+    /// On shard 0: whether a heartbeat of `node` has named the version of its setup, as far as its level has
+    /// any.
+    pub(super) fn has_told_setup(&self, node: NodeId) -> bool {
+        let has_told = |link| self.heartbeats.setup_version_of(link) > 0;
+        self.directory.allows(&CHECKUPS).is_err() || self.for_group(node, GroupId(0)).is_some_and(has_told)
+    }
+
     /// Asks a peer for its newer setup. If all peers that have told of one are gone, it counts no longer.
     pub(super) fn fetch_setup(&mut self, turn: &Turn) {
         let told = (0..self.len())
@@ -252,7 +259,7 @@ impl Peers {
 
     /// Sends a peer the setup in force, unless that has a password of this node alone.
     pub(super) fn send_setup(&mut self, turn: &Turn, link: usize) {
-        if self.directory.allows(&CHECKUPS).is_ok() && self.directory.access.offer().is_none() {
+        if self.directory.allows(&CHECKUPS).is_ok() && !self.directory.access.has_own_passwords() {
             let news = [&turn.setup.version.to_le_bytes()[..], &turn.setup.setup.encode()].concat();
             self.tell_link(turn.now, link, Topic::Setup, &news);
         }

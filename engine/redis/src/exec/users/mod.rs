@@ -163,9 +163,16 @@ impl User {
         can_log_in && self.permits(&[b"acl", b"setuser"])
     }
 
-    /// Whether this user may add a node, which receives all keys and users and can change them.
+    /// Whether this user may add a node. A node gets all keys and users, so that takes the right from which
+    /// all others follow.
     pub fn may_add_nodes(&self) -> bool {
-        self.permits(&[b"ringraft", b"member"]) && self.permits(&[b"acl", b"setuser"])
+        self.permits(&[b"acl", b"setuser"])
+    }
+
+    /// Whether every login that was valid for `earlier` is still valid.
+    pub(crate) fn keeps_logins_of(&self, earlier: &User) -> bool {
+        self.is_open()
+            || !earlier.is_open() && earlier.passwords.iter().all(|password| self.has_password(*password))
     }
 
     /// Whether no command needs a check.

@@ -8,7 +8,7 @@ use runtime::SocketId;
 
 use super::errors::{PROTECTED, STOPPING, TOO_MANY_CLIENTS};
 use super::ids::client_id;
-use super::{Connection, Suspension};
+use super::{Connection, Standing, Suspension};
 use crate::clients::Clients;
 use node::app::Valid;
 use node::base::io::Action;
@@ -36,6 +36,9 @@ impl Clients {
             self.close(oldest, actions);
         }
         let mut client = Box::new(Connection::new(now, socket, session));
+        if self.has_old_users {
+            client.standing = Standing::Provisional;
+        }
         let rejection = self.rejection(address);
         match rejection {
             None => actions.push(Action::Receive { socket }),
@@ -85,8 +88,18 @@ impl Clients {
             .set(self.view.setup().settings.last_backup_unix_s);
         for index in self.connections.indexes() {
             let Some(client) = self.connections.get_mut(index) else { continue };
+            let setup = self.view.setup();
+            // A listener would go on hearing without the login that it now needs.
+            let listens_unasked = || {
+                client.session.login == Login::NotNeeded
+                    && setup.needs_login()
+                    && (client.hears_nodes() || client.session.is_monitor)
+            };
+            // A password that was withdrawn while this node was down was never valid for this connection.
+            let is_withdrawn =
+                self.has_old_users && (client.session.may_lose_login(setup) || listens_unasked());
             match client.suspended {
-                _ if client.session.follow(self.view.setup()) => {}
+                _ if !is_withdrawn && client.session.follow(setup) => {}
                 // A client that is changing the setup gets its reply first.
                 Some((_, Suspension::ChangingSetup | Suspension::AwaitingSetup(_))) => {
                     client.close_after_replies()

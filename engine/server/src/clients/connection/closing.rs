@@ -67,7 +67,7 @@ fn waits(client: &Connection) -> bool {
     listens(client) || client.is_blocked()
 }
 
-fn needs_group(plan: &Plan<'_>) -> bool {
+pub(super) fn needs_group(plan: &Plan<'_>) -> bool {
     matches!(
         plan,
         Plan::One(_)

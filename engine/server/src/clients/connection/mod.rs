@@ -9,6 +9,7 @@ pub(super) mod input;
 pub(super) mod limits;
 mod notice_wait;
 pub(super) mod pace;
+pub(super) mod provisional;
 pub(super) mod relocation;
 pub(super) mod replies;
 pub(super) mod reply_room;
@@ -33,6 +34,7 @@ use node::base::io::Action;
 use node::request::{Form, ReplyTo};
 use notice_wait::NoticeWait;
 use pace::Pace;
+use provisional::Standing;
 use redis::{Broadcast, Login, Request, Session};
 use replies::ReplyQueue;
 use replies::SavedRead;
@@ -178,6 +180,7 @@ pub(crate) struct Connection {
     suspended_ticks: u8,
     /// Its next command waits for the end of CLIENT PAUSE.
     pub(crate) is_paused: bool,
+    pub(crate) standing: Standing,
     pub(crate) timings: Timings,
     pub(crate) connected_at: Time,
     /// The number of its next reply, its unparsed and its unread bytes, and the tick since which they are so.
@@ -236,6 +239,7 @@ impl Connection {
             is_redirect_target: false,
             suspended_ticks: 0,
             is_paused: false,
+            standing: Standing::Confirmed,
             timings: Timings::default(),
             connected_at: now,
             activity: ((0, 0, 0), now),
@@ -525,6 +529,7 @@ impl Connection {
         if self.is_closing()
             || self.is_paused
             || self.reservation.is_waiting()
+            || matches!(self.standing, Standing::Waiting(_))
             || self.awaits_reads && self.replies.speculative().is_open()
             || self.replies.speculative().is_retrying()
             || self.suspended.is_some()

@@ -123,6 +123,7 @@ impl Connection {
             && self.suspended.is_none()
             && !self.affinity.is_pinned
             && !self.is_paused
+            && self.standing == super::Standing::Confirmed
             && !self.is_redirect_target
             && !is_ending
     }

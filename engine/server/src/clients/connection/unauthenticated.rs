@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use runtime::SocketId;
 
 use super::table::Connections;
-use node::access::Access;
 use redis::Login;
 
 /// The unparsed input and unread replies of a shard's unauthenticated connections, at most.
@@ -18,8 +17,6 @@ const LOGIN_BYTES: usize = 1024;
 pub(crate) struct Unauthenticated {
     /// The connections that had to log in, oldest first. Some may have logged in or closed since.
     sockets: VecDeque<SocketId>,
-    /// [`Unauthenticated::settle`] has checked the early connections.
-    is_settled: bool,
 }
 
 impl Unauthenticated {
@@ -49,21 +46,6 @@ impl Unauthenticated {
             }
         }
         None
-    }
-
-    /// Once the node knows the cluster's passwords, requires a login from the clients that connected earlier,
-    /// if the cluster needs one.
-    pub(crate) fn settle(&mut self, connections: &mut Connections, access: &Access) {
-        if self.is_settled || !access.is_settled() {
-            return;
-        }
-        self.is_settled = true;
-        if access.needs_login() {
-            for client in connections.iter_mut().filter(|client| client.session.login == Login::NotNeeded) {
-                client.session.login = Login::Missing;
-                self.sockets.push_back(client.socket);
-            }
-        }
     }
 }
 

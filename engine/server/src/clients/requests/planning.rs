@@ -79,7 +79,7 @@ impl Clients {
 
     /// The fast path, unless this turn must look at each command.
     fn fast_path(&self) -> Option<FastPath> {
-        let is_intercepted = self.pause.is_on() || self.monitors.lines.is_some();
+        let is_intercepted = self.pause.is_on() || self.monitors.lines.is_some() || self.has_old_users;
         FastPath::of(&self.view).filter(|_| !is_intercepted && !self.connections.service.is_interrupted)
     }
 
@@ -155,6 +155,9 @@ impl Clients {
         if self.connections.service.is_interrupted && self.turn_away(command.client, &mut plan) {
             return;
         }
+        if self.has_old_users && self.refuse_provisional(command.client, &mut plan) {
+            return;
+        }
         if is_large || matches!(&plan, Plan::Ask(asked, _) if asked.bytes.len() > self.entry_bytes_max) {
             plan = self.plan_large(plan, words, command.bytes);
         }
@@ -204,6 +207,8 @@ impl Clients {
         } else if !client.replies.is_empty() && may_switch_protocol(words) {
             client.await_replies();
             client.rewind(start);
+        } else if self.has_old_users && self.awaits_users(command.client, words) {
+            self.connections[command.client].rewind(start);
         } else {
             return self.holds_for_notices(command.client, words, start);
         }
