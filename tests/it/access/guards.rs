@@ -1,4 +1,5 @@
-//! One setting guards all ways into a node: certificates, TLS and the password, from this host and from others.
+//! One setting guards all ways into a node: certificates, TLS and the password, from this host and from
+//! others.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
@@ -22,14 +23,16 @@ fn start(options: Options, dir: &Path, flags: &str) -> Cluster {
     let mut cluster = Cluster::prepare(&Options { nodes: 1, pages: true, ..options }).unwrap();
     let mut spec = cluster.spec(1);
     spec.args.retain(|arg| arg != "--insecure");
-    let word = |word: &str| if dir.join(word).is_file() { dir.join(word).into_os_string() } else { word.into() };
+    let word =
+        |word: &str| if dir.join(word).is_file() { dir.join(word).into_os_string() } else { word.into() };
     spec.args.extend(flags.split_whitespace().map(word));
     cluster.launch_as(1, spec).unwrap();
     cluster.wait_ready(1).unwrap();
     cluster
 }
 
-/// The HTTP status of a page, or 000 without an answer. `url` has the host `localhost`, as the certificates do.
+/// The HTTP status of a page, or 000 without an answer. `url` has the host `localhost`, as the certificates
+/// do.
 fn status_of(cluster: &Cluster, dir: &Path, url: &str) -> String {
     let flags = "-s -m 30 -o /dev/null -w '%{http_code}' --noproxy '*' --cacert ca.pem";
     let line = format!("curl {flags} --connect-to ::{} {url}", cluster.pages_address(1));

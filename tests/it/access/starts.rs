@@ -7,8 +7,8 @@ use testkit::process::{Cluster, Options, data_dir};
 
 use super::{ask, attempt, connect, file, shown, soon, starts_with};
 
-/// Changes the users while node 3 is down, and starts it while the others are paused, so that a client gets its
-/// commands in before the node can know of the change. Returns the client's replies.
+/// Changes the users while node 3 is down, and starts it while the others are paused, so that a client gets
+/// its commands in before the node can know of the change. Returns the client's replies.
 fn replies_after_return(cluster: &mut Cluster, login: &str, change: &str, commands: &[&str]) -> Vec<String> {
     cluster.stop(3).unwrap();
     lines(&mut connect(cluster.address(1)), &format!("{login}{change}"));
