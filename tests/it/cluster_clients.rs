@@ -1,6 +1,8 @@
-//! Real cluster clients, which send some commands to every master, see each key once under `--redirect moved`.
+//! Real cluster clients, which send some commands to every master, see each key once.
 
-use std::process::Command;
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::process::{Command, Output};
 
 use ringraft_tests::steps::{PATIENCE, start};
 use testkit::process::{Cluster, Options, Redirect};
@@ -21,10 +23,39 @@ fn terms(cluster: &Cluster) -> Option<Vec<u64>> {
     is_even.then(|| groups.iter().map(|group| group.term).collect())
 }
 
+/// Runs the clients, which expect this number of masters.
+fn run_clients(python: impl AsRef<OsStr>, node: SocketAddr, masters: usize) -> Output {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/it/programs/cluster_clients.py");
+    let mut command = Command::new(python);
+    command.args(["-B", file, &node.port().to_string()]).env("MASTERS", masters.to_string()).output().unwrap()
+}
+
+fn assert_good(output: &Output) {
+    let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success() && text.ends_with("all good\n"), "{text}\n{errors}");
+}
+
+#[test]
+fn by_default_they_find_one_master_though_several_nodes_and_shards_lead() {
+    let Some(python) = setting("python-packages", "RINGRAFT_PYTHON") else { return };
+    // With more nodes than replicas, no node can lead all groups.
+    let cluster = start(Options { nodes: 4, shards: 2, groups: Some(8), ..Options::default() });
+    cluster.command("CONFIG SET notify-keyspace-events E$", PATIENCE).unwrap();
+    let ask = |id, line| client(cluster.address(id), &[]).line(line).unwrap();
+    let master = |id| {
+        let nodes = ask(id, "CLUSTER NODES").text().unwrap();
+        let masters = Vec::from_iter(nodes.lines().filter(|line| line.contains("master")));
+        assert!(nodes.lines().count() == 4 && matches!(masters[..], [only] if only.ends_with(" 0-16383")));
+        masters[0].split([':', '@']).nth(1).map(str::to_owned)
+    };
+    let named = || ask(1, "SENTINEL GET-MASTER-ADDR-BY-NAME any").items()?.get(1)?.text();
+    soon("the master of the Sentinels at all nodes", || cluster.ids().all(|id| master(id) == named()));
+    assert_good(&run_clients(&python, cluster.address(2), 1));
+}
+
 #[test]
 fn cluster_clients_count_scan_load_and_hear_once() {
     let Some(python) = setting("python-packages", "RINGRAFT_PYTHON") else { return };
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/it/programs/cluster_clients.py");
     for _ in 0..ATTEMPTS {
         let cluster = start(Options { groups: Some(6), redirect: Redirect::Moved, ..Options::default() });
         wait_level(&cluster, 4);
@@ -39,11 +70,9 @@ fn cluster_clients_count_scan_load_and_hear_once() {
         let before = terms(&cluster);
         cluster.ids().for_each(|id| drop(client(cluster.address(id), &[]).line("BLPOP none 2"))); // the nodes learn that no scan is under way
         cluster.command("CONFIG SET notify-keyspace-events E$", PATIENCE).unwrap();
-        let port = cluster.address(1).port().to_string();
-        let output = Command::new(&python).args(["-B", file, &port]).output().unwrap();
+        let output = run_clients(&python, cluster.address(1), 3);
         if terms(&cluster) == before {
-            let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-            return assert!(output.status.success() && text.ends_with("all good\n"), "{text}\n{errors}");
+            return assert_good(&output);
         }
         println!("a leadership has moved: {:?}", cluster.status(1));
     }

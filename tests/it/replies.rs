@@ -24,8 +24,14 @@ fn two_groups_on_two_shards(share: Share) -> Cluster {
 
 /// A connection to the second shard of a node, whose small replies have opened its window wide.
 fn pooled(cluster: &Cluster, node: u16) -> Client {
-    let mut client =
-        Client::connect(cluster.shard_addresses(node)[1], Duration::from_secs(60)).expect("it is up");
+    let connect = || Client::connect(cluster.address(node), Duration::from_secs(60)).expect("it is up");
+    let mut client = std::iter::repeat_with(connect)
+        .take(100)
+        .find_map(|mut client| {
+            let info = client.line("INFO ringraft").expect("an answer").text()?;
+            info.contains("ringraft_shard:1\r\n").then_some(client)
+        })
+        .expect("the shards get the connections in turn");
     let replies = client.pipeline(&vec![vec![&b"GET"[..], b"missing"]; 3000]).expect("all replies");
     assert!(replies.iter().all(|reply| *reply == Value::Null));
     client

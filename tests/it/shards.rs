@@ -1,4 +1,4 @@
-//! Real nodes that start with another number of shards.
+//! The ports that the shards of real nodes take, and nodes that start with another number of shards.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use ringraft_tests::steps::{self, PATIENCE, backup, connect, lines, repeated, st
 use testkit::client::Value;
 use testkit::needs::size;
 use testkit::poll;
-use testkit::process::{Cluster, Options, data_dir};
+use testkit::process::{Cluster, Options, Process, Spec, data_dir, find_ringraft, free_ports};
 
 /// Launches a node with at most as many shards as the cluster has ports for.
 fn launch(cluster: &mut Cluster, id: u16, shards: u16) {
@@ -52,6 +52,30 @@ fn nodes_change_their_shards_one_after_the_other_under_load() {
 }
 
 #[test]
+fn two_servers_of_several_shards_run_at_adjacent_ports() {
+    // The run includes the ports for peers, which lie 1000 above those for clients.
+    let (dir, first) = (data_dir().expect("a directory"), free_ports(1008));
+    let ports = [first, first + 1];
+    let launch = |port: u16| {
+        let (name, client) = (port.to_string(), format!("--client=127.0.0.1:{port}"));
+        let words =
+            ["serve", "--until-stdin-closes", "--shards=2", "--segment-bytes=8388608", &client, "--data"];
+        let args = words.into_iter().map(Into::into).chain([dir.path().join(&name).into()]).collect();
+        let (program, log) = (find_ringraft().expect("it is built"), dir.path().join(format!("{port}.log")));
+        Process::start(Spec { name, program, args, log }).expect("it starts")
+    };
+    let mut servers = ports.map(launch);
+    for server in &mut servers {
+        server.wait_line("ready ", Instant::now() + PATIENCE).expect("its ports are free");
+    }
+    let [sessions, cache] = &mut ports.map(|port| connect(([127, 0, 0, 1], port).into()));
+    assert_eq!(lines(sessions, "SET session 1").text().as_deref(), Some("OK"));
+    assert_eq!(lines(cache, "FLUSHALL").text().as_deref(), Some("OK"));
+    assert_eq!(lines(sessions, "GET session").text().as_deref(), Some("1"));
+    assert!(std::net::TcpListener::bind(("127.0.0.1", first + 2)).is_ok(), "the next port is free");
+}
+
+#[test]
 fn a_taken_port_of_a_new_shard_leaves_the_shards_as_they_are() {
     let mut cluster = start(Options { nodes: 1, groups: Some(2), shards: 2, ..Options::default() });
     cluster.command("RINGRAFT BALANCE OFF", PATIENCE).expect("it has level 3");
@@ -59,7 +83,7 @@ fn a_taken_port_of_a_new_shard_leaves_the_shards_as_they_are() {
     restart(&mut cluster, 1, 1);
     cluster.kill(1);
     let _taken =
-        std::net::TcpListener::bind(("127.0.0.1", cluster.address(1).port() + 1)).expect("it is free");
+        std::net::TcpListener::bind(("127.0.0.1", cluster.peer_address(1).port() + 1)).expect("it is free");
     launch(&mut cluster, 1, 2);
     let refusal = cluster.wait_ready(1).expect_err("it cannot listen");
     assert!(refusal.contains("the shards that it had: cannot listen"), "{refusal}");

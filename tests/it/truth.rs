@@ -37,12 +37,11 @@ fn a_dead_node_is_called_dead_and_a_live_one_alive() {
     };
     assert!(!line(&mut client).contains("fail"), "{}", line(&mut client));
     cluster.kill(2);
-    // The node is listed as a replica once its groups have other leaders.
     let is_dead = |line: String| line.contains(",fail ") && line.ends_with(" disconnected");
     assert!(poll::until(Instant::now() + PATIENCE, || is_dead(line(&mut client))), "{}", line(&mut client));
     let shards = format!("{:?}", client.line("CLUSTER SHARDS").expect("an answer"));
     let fail = format!("{:?}", b"fail".as_slice());
-    assert_eq!(shards.matches(fail.trim_matches(['[', ']'])).count(), 2, "both of its shards: {shards}");
+    assert_eq!(shards.matches(fail.trim_matches(['[', ']'])).count(), 1, "{shards}");
     cluster.start_node(2).expect("it starts again");
     assert!(poll::until(Instant::now() + PATIENCE, || !is_dead(line(&mut client))), "{}", line(&mut client));
 }

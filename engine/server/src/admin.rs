@@ -26,7 +26,7 @@ pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
         row("files", "ringraft|files", 3, operate)
             .on_all_keys()
             .hints("", CHANGES)
-            .about("", "7.0.0", "The snapshot files of a group of this shard, kept for RINGRAFT READ: GROUP"),
+            .about("", "7.0.0", "The snapshot files of a group, kept for RINGRAFT READ: GROUP"),
         row("getsetup", "ringraft|getsetup", 2, redis::transfer::get)
             .about("", "7.0.0", "The users and settings, for a backup"),
         row("group", "ringraft|group", -3, regroup).about("", "7.0.0", "Splits and merges groups in the background: SPLIT SLOT, MERGE GROUP INTO, CANCEL GROUP"),
@@ -55,7 +55,7 @@ pub static COMMANDS: [Row; 1] = [Row::new("ringraft", -2, redis::container)
         row("snapshot", "ringraft|snapshot", -2, operate).about(
             "",
             "7.0.0",
-            "Saves all groups of this node in the background, or one of this shard: [GROUP]",
+            "Saves all groups of this node in the background, or one of them: [GROUP]",
         ),
         row("status", "ringraft|status", -2, operate)
             .flags("loading stale")

@@ -1,9 +1,12 @@
-"""Cluster clients count, scan, load a function and subscribe at each of three masters."""
+"""Cluster clients count, scan, load a function and subscribe at each master."""
+
+import os
 
 import glide
 from harness import PORT, run
 from redis.cluster import RedisCluster
 
+MASTERS = int(os.environ["MASTERS"])
 KEYS = sorted(f"key:{number}".encode() for number in range(200))
 LIBRARY = "#!lua name={0}\nredis.register_function('{0}', function(keys) return redis.call('get', keys[1]) end)"
 WRITTEN = "__keyevent@0__:set"
@@ -31,7 +34,7 @@ def redis_py():
     client = RedisCluster("127.0.0.1", PORT)
     client.flushall()
     subscribers = [client.pubsub(node) for node in client.get_primaries()]
-    assert len(subscribers) == 3
+    assert len(subscribers) == MASTERS
     for subscriber in subscribers:
         for channel in (WRITTEN, APPENDED):
             subscriber.subscribe(channel)
@@ -67,7 +70,7 @@ async def valkey_glide():
         master = glide.GlideClientConfiguration([glide.NodeAddress(host, int(port))], **settings)
         subscribers.append(await glide.GlideClient.create(master))
         await subscribers[-1].subscribe({WRITTEN, APPENDED})
-    assert len(subscribers) == 3
+    assert len(subscribers) == MASTERS
     for write in (client.set, client.append):
         for key in KEYS:
             await write(key, "x")

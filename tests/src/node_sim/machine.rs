@@ -221,7 +221,8 @@ pub fn peer_address(site: u16, shard: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(10, 1, high, low), PEER_PORT + shard))
 }
 
-/// Where shard `shard` of machine `machine` listens for clients.
+/// The address at which a client reaches a shard. Without `--redirect moved` a real node has one port, and
+/// its driver hands the connection to a shard. Here the port stands for that choice.
 pub fn client_address(machine: usize, shard: u16) -> SocketAddr {
     let host = u8::try_from(machine + 1).expect("few machines");
     SocketAddr::from((Ipv4Addr::new(10, 0, 0, host), CLIENT_PORT + shard))

@@ -1,14 +1,16 @@
 //! The settings of `ringraft serve` that follow from others: the id in the name of a pod, and those of a node for trying.
 
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 
-use node::data_dir::Identity;
+use node::data_dir::{Identity, shards_of};
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 
 use super::settings::{Address, Layers, ServeArgs};
 
 /// The distance from a node's port for clients to its port for peers, unless a setting names that.
-pub(crate) const PEER_PORT_OFFSET: u16 = 1000;
+const PEER_PORT_OFFSET: u16 = 1000;
 /// The data directory of a node for trying.
 const TRIAL_DIRECTORY: &str = "ringraft-data";
 
@@ -24,15 +26,39 @@ pub(crate) fn complete(args: &ServeArgs) -> Result<ServeArgs, Failure> {
         return Ok(args.clone());
     }
     let client = text("client").and_then(|client| client.parse::<Address>().ok());
-    let peer_port = client.map_or(0, |client| {
-        client.port.checked_add(PEER_PORT_OFFSET).unwrap_or_else(|| client.port - PEER_PORT_OFFSET)
-    });
+    let peer_port = client.map_or(0, |client| peer_port(args, &layers, data.as_ref(), client.port));
     Ok(ServeArgs {
         node: Some("1".to_owned()),
         cluster: Some(format!("1=127.0.0.1:{}", peer_port.max(1))),
         data: Some(data),
         ..args.clone()
     })
+}
+
+/// The first port for peers of a node whose settings name none. Each shard takes a port, so the usual ports
+/// of two nodes at adjacent client ports overlap. The later node then moves up.
+pub(crate) fn peer_port(args: &ServeArgs, layers: &Layers, data: &Path, client_port: u16) -> u16 {
+    let usual = client_port.checked_add(PEER_PORT_OFFSET).unwrap_or_else(|| client_port - PEER_PORT_OFFSET);
+    if args.print_config {
+        return usual;
+    }
+    let count = |text: &str| text.parse::<u32>().map_err(|error| error.to_string());
+    let shards = shards_of(data, layers.optional("shards", count).ok().flatten());
+    let found = (usual..=usual.saturating_add(PEER_PORT_OFFSET))
+        .find_map(|first| Some((first, reserve(first, u16::try_from(shards).ok()?)?)));
+    let Some((first, reservation)) = found else { return usual };
+    std::mem::forget(reservation); // it ends with the process
+    first
+}
+
+/// Reserves a run of ports against the other nodes of this host, by abstract sockets that are named after
+/// them. Trying to bind the ports would not do: two nodes that start together would both find them free.
+fn reserve(first: u16, count: u16) -> Option<Vec<UnixDatagram>> {
+    let reserve_one = |shard| {
+        let name = format!("ringraft-peer-port-{}", first.checked_add(shard)?);
+        UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()
+    };
+    (0..count).map(reserve_one).collect()
 }
 
 /// Kubernetes counts the pods of a set from 0, and ids begin at 1.

@@ -1,4 +1,4 @@
-//! One group's files, from its leader's shard into the backup.
+//! One group's files, from its leader into the backup.
 
 use std::fs;
 use std::io::Write as _;
@@ -197,7 +197,7 @@ fn verify(path: &Path, reference: &FileReference, node: u16) -> Result<(), Fetch
 
 /// Fails if the node has lost the leadership: its last entries may never commit, so the wait for them would not end.
 fn still_leads(group: u32, leader: &Leader) -> Result<(), FetchError> {
-    let status = status::fetch(&[leader.node_address]).map_err(FetchError::Again)?;
+    let status = status::fetch(&[leader.address]).map_err(FetchError::Again)?;
     let leads = |known: &&status::GroupStatus| known.id == group && known.role == Role::Leader;
     match status.groups.iter().find(leads) {
         Some(_) => Ok(()),

@@ -243,7 +243,7 @@ fn table_version(look: &Look) -> Result<u64, Failure> {
 
 /// The nodes that have answered, with the leader of group 0 in front.
 fn directory_first(look: &Look) -> Vec<SocketAddr> {
-    look.leader(0).ok().map(|leader| leader.node_address).into_iter().chain(look.addresses()).collect()
+    look.leader(0).ok().map(|leader| leader.address).into_iter().chain(look.addresses()).collect()
 }
 
 /// The users and settings as the leader of group 0 has them, or else any node. `None`: its release cannot

@@ -75,7 +75,7 @@ fn copy_all(
     for GroupMoment { range: GroupRange { group: id, slots, .. }, index } in moment {
         begun.push(id.0);
         let (slots, last) = (vec![(slots.start, slots.end - 1)], index.0);
-        let holder = Leader { node, node_address: address, address, last, slots, others: Vec::new() };
+        let holder = Leader { node, address, last, slots, others: Vec::new() };
         let (group, arriving) = fetch::copy(&mut client, id.0, &holder, out, (wait, &|| Ok(())), amount)?;
         if group.index != last {
             return Err(FetchError::Again(Failure::unavailable(format!(

@@ -13,13 +13,14 @@ use tool::connection::access::{self, AccessArgs};
 use tool::terminal::exit::{Exit, ExitContext, Failure};
 
 use super::status;
-use crate::arguments::implied::PEER_PORT_OFFSET;
+use crate::arguments::implied;
 use crate::arguments::settings::{Address, Layers, Member, Options, ServeArgs};
 
 /// What the settings and the data directory say of a node that joins.
 struct Newcomer {
     node: Option<u16>,
     peer: Option<Address>,
+    data: PathBuf,
     client_port: u16,
     has_joined: bool,
     /// The other nodes of `--cluster`.
@@ -42,7 +43,7 @@ pub(crate) fn complete(
     let text = |name| layers.optional(name, |text| Ok(text.to_owned())).exit(Exit::Usage);
     let login =
         AccessArgs { password: text("password")?, password_file: text("password_file")?, ..login.clone() };
-    let address = newcomer.peer_address(&member)?;
+    let address = newcomer.peer_address(&member, args, &layers)?;
     // A member has the addresses of the others on its disk, and starts while they are all down.
     if let Newcomer { node: Some(node), has_joined: true, others, .. } = newcomer {
         let args = with(node, &address, others);
@@ -153,20 +154,18 @@ impl Newcomer {
             node,
             peer: known.clone().find(|address| !address.is_wildcard()).or(listening).or(stored),
             others: others.iter().map(Member::to_string).collect(),
+            data,
             client_port: parsed::<Address>(layers, "client")?.map_or(0, |client| client.port),
             has_joined: identity.is_some_and(|identity| identity.cluster.is_some()),
         })
     }
 
     /// Where the others reach it. Without a host in its settings, that is the address from which it reaches `member`.
-    fn peer_address(&self, member: &Address) -> Result<Address, Failure> {
+    fn peer_address(&self, member: &Address, args: &ServeArgs, layers: &Layers) -> Result<Address, Failure> {
         let port = match &self.peer {
             Some(peer) if !peer.is_wildcard() => return Ok(peer.clone()),
             Some(peer) => peer.port,
-            None => self
-                .client_port
-                .checked_add(PEER_PORT_OFFSET)
-                .ok_or_else(|| Failure::usage("give --peer-listen"))?,
+            None => implied::peer_port(args, layers, &self.data, self.client_port),
         };
         look_up(member).and_then(|member| address_towards(member, port)).map_err(failure)
     }

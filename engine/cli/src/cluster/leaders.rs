@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::thread;
 
-use raft::GroupId;
-
 use crate::arguments::settings::Address;
 use crate::cluster::status::{self, GroupStatus, Role, Status};
-use node::base::placement::Placement;
 use tool::terminal::exit::Failure;
 
 /// The statuses of all nodes that answer.
@@ -19,9 +16,7 @@ pub struct Look {
 /// A group's leader.
 pub struct Leader {
     pub(crate) node: u16,
-    /// Where its shard 0 listens.
-    pub(crate) node_address: SocketAddr,
-    /// The address of the shard that has the group.
+    /// Its client address. The node passes requests for files on to the shard that has the group.
     pub(crate) address: SocketAddr,
     /// The leader's last index. All writes that were acknowledged before this look are at or below it.
     pub(crate) last: u64,
@@ -109,14 +104,11 @@ impl Look {
     /// The reason why no leader is known.
     pub fn leader(&self, group: u32) -> Result<Leader, String> {
         let of_group = |status: &Status| status.groups.iter().find(|known| known.id == group).cloned();
-        let all = self
-            .nodes
-            .iter()
-            .filter_map(|(node, (at, status))| Some((*node, *at, of_group(status)?, status)));
-        let all: Vec<(u16, SocketAddr, GroupStatus, &Status)> = all.collect();
-        let newest = all.iter().map(|(_, _, known, _)| known.term).max();
+        let all = self.nodes.iter().filter_map(|(node, (at, status))| Some((*node, *at, of_group(status)?)));
+        let all: Vec<(u16, SocketAddr, GroupStatus)> = all.collect();
+        let newest = all.iter().map(|(_, _, known)| known.term).max();
         let leads = |known: &GroupStatus| known.role == Role::Leader && Some(known.term) == newest;
-        let Some((node, at, known, status)) = all.iter().find(|(_, _, known, _)| leads(known)) else {
+        let Some((node, at, known)) = all.iter().find(|(_, _, known)| leads(known)) else {
             return Err(format!("group {group} has no leader"));
         };
         let asked = |voter: &&u16| all.iter().any(|(node, ..)| node == *voter);
@@ -129,15 +121,9 @@ impl Look {
                 known.config.voters
             ));
         }
-        let shards = u16::try_from(status.shards).ok().filter(|shards| *shards > 0);
-        let groups = u32::try_from(status.groups.len()).unwrap_or(u32::MAX);
-        let placement = Placement { shards: shards.ok_or("a node without shards")?, groups };
-        let port = at.port().checked_add(placement.shard_of(GroupId(group))).ok_or("a port above 65535")?;
-        let address = SocketAddr::new(at.ip(), port);
         Ok(Leader {
             node: *node,
-            node_address: *at,
-            address,
+            address: *at,
             last: known.last,
             slots: known.slots.clone(),
             others: known.config.voters.iter().copied().filter(|voter| voter != node).collect(),
@@ -193,7 +179,7 @@ mod tests {
     #[test]
     fn the_leader_of_the_newest_term_that_a_majority_knows_is_asked() {
         let found = look(&[(1, 3, true), (2, 3, false)]).leader(4).unwrap();
-        assert_eq!((found.node, found.address.port(), found.last), (1, 6102, 120));
+        assert_eq!((found.node, found.address.port(), found.last), (1, 6101, 120));
         assert!(!found.others.is_empty() && !found.others.contains(&1));
         let replaced = look(&[(1, 3, true), (2, 4, true), (3, 4, false)]).leader(4).unwrap();
         assert_eq!(replaced.node, 2);

@@ -160,7 +160,6 @@ fn show(
     let time = Duration::from_secs(args.seconds);
     let workload = Workload {
         targets: cluster.clients()[..args.nodes.into()].to_vec(),
-        cluster: true,
         connections: 8 * usize::from(args.nodes),
         pipeline: 16,
         pace: Pace::Closed,

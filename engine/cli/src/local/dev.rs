@@ -142,7 +142,7 @@ fn guide(cluster: &Cluster, directory: &Path, tls: Option<&Certificates>) -> Res
     }
     for line in [
         format!("redis-cli -p {}{ask} set hello world", clients[0].port()),
-        format!("ringraft bench --cluster --target {} --load", targets.join(",")),
+        format!("ringraft bench --target {} --load", targets.join(",")),
         format!("ringraft status --target {}", targets[0]),
         format!("kill -9 $(cat '{}/node-1/LOCK')      # node 1 alone; it comes back", directory.display()),
     ] {

@@ -12,7 +12,7 @@ use std::str::FromStr;
 pub struct Ready {
     /// This node.
     pub node: u16,
-    /// Where shard 0 listens for clients; shard k listens on port + k.
+    /// Where it listens for clients.
     pub client: SocketAddr,
     /// Where shard 0 listens for peers; shard k listens on port + k.
     pub peer: SocketAddr,

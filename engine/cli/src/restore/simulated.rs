@@ -98,7 +98,7 @@ impl Backup {
         self.look.groups()
     }
 
-    /// Begins a group anew, with reads of `piece_bytes`. Returns the address of its leader's shard.
+    /// Begins a group anew, with reads of `piece_bytes`. Returns the address of its leader.
     ///
     /// # Errors
     /// The reason why the group has no leader.

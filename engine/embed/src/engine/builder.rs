@@ -163,7 +163,7 @@ impl Builder {
         self
     }
 
-    /// Serves clients and the `ringraft` tools at `address` (shard k at port + k). With `Kv` machines the clients speak Redis. With
+    /// Serves clients and the `ringraft` tools at `address`. With `Kv` machines the clients speak Redis. With
     /// any other machine they are [`Client`](crate::Client)s, and an address that other hosts reach needs a
     /// [password](Builder::password) or [`Builder::insecure`].
     #[must_use]
@@ -180,7 +180,7 @@ impl Builder {
         self
     }
 
-    /// The host name or address that clients are told to connect to, `host` or `host:port` (shard k at port + k); needed when the
+    /// The host name or address that clients are told to connect to, `host` or `host:port`; needed when the
     /// client address is a wildcard, or not the one that clients reach.
     #[must_use]
     pub fn advertise(mut self, host: impl Into<String>) -> Builder {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-/// A host name or IP address and a port; it names shard 0, shard k is at port + k.
+/// A host name or IP address and a port. Where each shard has a port, shard k is at port + k.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
     /// A name or an IP address, without brackets.

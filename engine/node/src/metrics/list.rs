@@ -61,7 +61,7 @@ metrics! {
         connections_total: Counter, "connections of clients that were accepted";
         rejected_total: Counter, "connections that were turned away: there were too many, or the node was stopping";
         resettled_total: Counter, "connections that went to another shard of this node";
-        serving_shards: Gauge, "shards that get the connections of the first port; 0 with one shard or with `--redirect moved`";
+        serving_shards: Gauge, "shards that get the connections of the client port; 0 with one shard or with `--redirect moved`";
         bundles_total: Counter, "requests that carried the commands of several connections";
         rounds_total: Counter, "rounds in which several shards applied bundles";
         round_commands_total: Counter, "commands that the workers of those rounds applied; each key of an MSET counts";

@@ -139,9 +139,9 @@ options! {
     /// Where shard 0 listens for peers, if not at its address in --cluster: behind a translation of addresses, or at all
     /// addresses of the host; shard k listens on PORT + k
     peer_listen: Option<Address>, "HOST:PORT", Found("");
-    /// Where clients connect to shard 0; shard k listens on PORT + k
+    /// Where clients connect. With --redirect moved, shard k listens on PORT + k
     client: Option<Address>, "HOST:PORT", Is("127.0.0.1:6101");
-    /// Where clients are told to connect, if not to --client: another host, or another port, too (shard k: PORT + k)
+    /// Where clients are told to connect, if not to --client: another host, or another port, too
     advertise: Option<String>, "HOST[:PORT]", Found("");
     /// Where Sentinel clients without a password learn the addresses of the nodes; --client answers them too, after a login
     sentinel: Option<Address>, "HOST:PORT", Found("nowhere");

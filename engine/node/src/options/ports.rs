@@ -79,13 +79,11 @@ impl Given<'_> {
         self.check_sentinel()
     }
 
-    /// A connection's port tells whether it is a Sentinel client's, so the port differs from the client ports on any host.
+    /// A connection's port tells whether it is a Sentinel client's, so the port differs from the client port on any host.
     fn check_sentinel(&self) -> Result<(), String> {
         let Some(sentinel) = &self.options.sentinel else { return Ok(()) };
-        let is_among =
-            |first: u16| sentinel.port.checked_sub(first).is_some_and(|shard| u32::from(shard) < self.shards);
         match &self.options.client {
-            Some(client) if is_among(client.port) => {
+            Some(client) if client.port == sentinel.port => {
                 Err(format!("sentinel {sentinel} needs another port than client {client}"))
             }
             Some(_) if self.options.redirect == Redirect::Proxy => Ok(()),
@@ -140,7 +138,7 @@ impl Given<'_> {
         }
         let own = [
             ("peer_listen", peer_listen, *shards),
-            ("client", client, *shards),
+            ("client", client, if options.has_client_port_per_shard() { *shards } else { 1 }),
             ("sentinel", sentinel, 1),
             ("http", http, 1),
         ];
@@ -161,8 +159,8 @@ impl Given<'_> {
                 if let Some(port) = left.shared_with(right) {
                     let (left, right) = (&left.name, &right.name);
                     return Err(format!(
-                        "{left} and {right} overlap at port {port}: with {shards} shards an address of this node takes the \
-                         {shards} ports from its own on"
+                        "{left} and {right} overlap at port {port}: with {shards} shards this node takes \
+                         {shards} ports in a row for peers, and with redirect moved for clients too"
                     ));
                 }
             }
@@ -186,6 +184,14 @@ impl Options {
                  nodes the same {secret}, or keep the address behind a firewall and {insecure}"
             )),
         }
+    }
+}
+
+impl Options {
+    /// Whether shard k listens on the client port plus k. Only clients that follow redirections choose a
+    /// shard. The others share one port, since the next may be that of another server.
+    pub(crate) fn has_client_port_per_shard(&self) -> bool {
+        self.redirect == Redirect::Moved
     }
 }
 
@@ -268,8 +274,8 @@ mod tests {
                 false,
             )
         };
-        assert_eq!(with("127.0.0.1:6103", Redirect::Proxy), Ok(()));
-        assert!(with("10.0.0.1:6102", Redirect::Proxy).unwrap_err().contains("another port than client"));
+        assert_eq!(with("127.0.0.1:6102", Redirect::Proxy), Ok(()));
+        assert!(with("10.0.0.1:6101", Redirect::Proxy).unwrap_err().contains("another port than client"));
         assert!(with("127.0.0.1:6103", Redirect::Moved).unwrap_err().contains("redirect proxy"));
     }
 

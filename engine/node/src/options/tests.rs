@@ -262,8 +262,10 @@ fn overlapping_ports_are_refused_naming_both() {
     assert!(resolve(&[near, "--shards=2"]).is_ok());
     refused(&[near, "--shards=3"], &["1=127.0.0.1:7101", "2=127.0.0.1:7103", "3 shards"]);
     refused(&["--client=localhost:7101"], &["client localhost:7101", "1=127.0.0.1:7101"]);
-    refused(&["--http=127.0.0.1:6102", "--shards=2"], &["client 127.0.0.1:6101", "http 127.0.0.1:6102"]);
-    refused(&["--client=127.0.0.1:65535", "--shards=2"], &["beyond 65535"]);
+    let (next, last) = ("--http=127.0.0.1:6102", "--client=127.0.0.1:65535");
+    refused(&[next, "--shards=2", "--redirect=moved"], &["client 127.0.0.1:6101", "http 127.0.0.1:6102"]);
+    refused(&[last, "--shards=2", "--redirect=moved"], &["beyond 65535"]);
+    assert!(resolve(&[next, "--shards=2"]).is_ok() && resolve(&[last, "--shards=2"]).is_ok(), "one port");
     let hosts = "--cluster=1=127.0.0.1:7101,2=127.0.0.2:7101,3=127.0.0.3:7101";
     assert!(resolve(&[hosts, "--shards=8"]).is_ok(), "other hosts may use the same ports");
 }

@@ -52,7 +52,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use net::slot::Redirect;
 use raft::Time;
 use runtime::{Disk, SocketId};
 use snapshot::Pause;
@@ -949,7 +948,7 @@ impl<D: Disk> Shard<D> {
     /// Whether this shard shares out the connections of its port. Clients that follow redirections choose their shard.
     pub(crate) fn shares_connections(&self) -> bool {
         self.turn.shard == 0
-            && self.turn.settings.options.redirect == Redirect::Proxy
+            && !self.turn.settings.options.has_client_port_per_shard()
             && self.front.serving_shards().unwrap_or(self.groups.hosts_of_keys()) != [0]
     }
 

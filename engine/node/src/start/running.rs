@@ -30,7 +30,7 @@ pub struct Running {
     pub directory: Arc<Directory>,
     /// How long a request may wait.
     pub deadline: Duration,
-    /// Where shard 0 serves clients.
+    /// Where it serves clients.
     pub client: Option<SocketAddr>,
     /// Where shard 0 listens for peers.
     pub peer: SocketAddr,
@@ -92,9 +92,9 @@ impl Running {
             let settings = prepared.settings(shard, &config, randomness);
             let places = places(&config, &prepared.identity, &settings, shards);
             watched.push((places.log_dir.clone(), places.log_options.progress.clone()));
-            let mut client_listeners = listen_for_clients(&clients, shard, "clients")?;
+            let mut client_listeners = listen_for_clients(&config, &clients, shard)?;
             if shard == 0 {
-                client_listeners.extend(listen_for_clients(&sentinels, 0, "Sentinel clients")?);
+                client_listeners.extend(listen_at_all(&sentinels, 0, "Sentinel clients")?);
             }
             let start = ShardStart {
                 places,
@@ -247,7 +247,7 @@ fn check_ports(config: &Config, shards: u16) -> Result<(), StartError> {
     let (peer, clients) =
         (super::listening(config, &addresses)?, resolved("client", config.options.client.as_ref())?);
     (0..shards).try_for_each(|shard| {
-        listen_for_clients(&clients, shard, "clients")
+        listen_for_clients(config, &clients, shard)
             .and_then(|_| listen_for_peers(config, peer, shard))
             .map(drop)
     })
@@ -261,8 +261,18 @@ fn listen_for_peers(
     (!config.is_solitary).then(|| listen(base, shard, "peers")).transpose()
 }
 
-/// Binds a shard's client addresses. The first must succeed; the others are optional.
+/// Binds a shard's client port, if it has one of its own.
 fn listen_for_clients(
+    config: &Config,
+    addresses: &[SocketAddr],
+    shard: u16,
+) -> Result<Vec<TcpListener>, StartError> {
+    let has_port = shard == 0 || config.options.has_client_port_per_shard();
+    listen_at_all(if has_port { addresses } else { &[] }, shard, "clients")
+}
+
+/// Binds a shard's port at all addresses of one name. The first must succeed; the others are optional.
+fn listen_at_all(
     addresses: &[SocketAddr],
     shard: u16,
     purpose: &'static str,

@@ -136,9 +136,6 @@ fn get<'a>(patterns: &[&[u8]], view: &dyn ClusterView, proto: Proto, out: &mut V
 
 fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
     let cluster = if view.redirect() == Redirect::Moved { "yes" } else { "no" };
-    let own = view.own();
-    let port =
-        view.nodes().iter().find(|node| node.id == own.node).map_or(0, |node| node.shard_port(own.shard));
     let fixed = FIXED.iter().chain(&HARMLESS).map(|&(name, value)| match name {
         "client-query-buffer-limit" => (name, view.input_bytes_max().to_string().into()),
         "protected-mode" if !view.is_protected() => (name, "no".into()),
@@ -154,7 +151,7 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         ("cluster-enabled", Cow::Borrowed(cluster)),
         (LOG_LEVEL, view.log_level().into()),
         (CLIENTS_MAX, view.statistics().clients_max.to_string().into()),
-        ("port", port.to_string().into()),
+        ("port", view.own_port().to_string().into()),
         // Servers know digests only.
         (PASSWORD, if view.setup().default_user().passwords().is_empty() { "" } else { HIDDEN }.into()),
         ("proto-max-bulk-len", bulk_bytes_max.to_string().into()),

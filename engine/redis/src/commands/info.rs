@@ -280,9 +280,6 @@ fn ringraft(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
 }
 
 fn server(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
-    let own = view.own();
-    let port =
-        view.nodes().iter().find(|node| node.id == own.node).map_or(0, |node| node.shard_port(own.shard));
     let uptime = statistics.uptime.as_secs();
     let mode = if view.redirect() == Redirect::Moved { "cluster" } else { "standalone" };
     vec![
@@ -295,8 +292,8 @@ fn server(statistics: &Statistics, view: &dyn ClusterView) -> Fields {
         ("arch_bits", usize::BITS.to_string()),
         ("multiplexing_api", "io_uring".into()),
         ("process_id", std::process::id().to_string()),
-        ("run_id", crate::node_id(view.cluster_id(), own)),
-        ("tcp_port", port.to_string()),
+        ("run_id", crate::node_id(view.cluster_id(), view.own_endpoint())),
+        ("tcp_port", view.own_port().to_string()),
         ("server_time_usec", view.unix_time().as_micros().to_string()),
         ("uptime_in_seconds", uptime.to_string()),
         ("uptime_in_days", (uptime / 86_400).to_string()),

@@ -130,6 +130,7 @@ fn master<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
 }
 
 fn masters<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
+    ask.session.has_listed_masters = true;
     let all: Vec<Fields> =
         ask.view.master_names().iter().filter_map(|name| as_master(&ask, name.as_bytes())).collect();
     list(ask, &all)

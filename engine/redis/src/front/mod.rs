@@ -15,6 +15,7 @@ pub(crate) mod session;
 pub(crate) mod setup;
 pub(crate) mod staging;
 pub(crate) mod table;
+pub(crate) mod topology;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
 pub mod transfer;

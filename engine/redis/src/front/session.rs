@@ -43,6 +43,8 @@ pub struct Session {
     pub idle_seconds: u64,
     /// Set by CLIENT CAPA, for the filters of CLIENT LIST.
     pub(crate) follows_redirects: bool,
+    /// Set by SENTINEL MASTERS, which tells something about its library.
+    pub(crate) has_listed_masters: bool,
     /// The command that was planned last, if it exists, and whether it was admitted.
     pub planned: Option<(&'static Row, bool)>,
     /// The protocol it speaks.
@@ -97,6 +99,7 @@ impl Session {
             is_blocked: false,
             idle_seconds: 0,
             follows_redirects: false,
+            has_listed_masters: false,
             planned: None,
             proto: Proto::Resp2,
             name: Vec::new(),
@@ -173,6 +176,7 @@ impl Session {
         self.proto = Proto::Resp2;
         self.name.clear();
         self.is_monitor = false;
+        self.has_listed_masters = false;
         self.readonly = false;
         self.asking = false;
         self.db = 0;

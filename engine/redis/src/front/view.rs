@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// One shard of one node: what clients take for a node of a Redis Cluster.
+/// One shard of one node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Place {
     /// The node.
@@ -34,7 +34,7 @@ pub struct Node {
     pub id: NodeId,
     /// The advertised host: an address or a name.
     pub host: String,
-    /// The client port of shard 0; shard k listens on `port + k`.
+    /// The client port. With [`Redirect::Moved`], shard k listens on `port + k`.
     pub port: u16,
     /// How many shards it has.
     pub shards: u16,
@@ -43,7 +43,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// The client port of one of its shards.
+    /// The client port of one of its shards, with [`Redirect::Moved`].
     pub fn shard_port(&self, shard: u16) -> u16 {
         self.port.saturating_add(shard)
     }
@@ -64,7 +64,7 @@ pub trait ClusterView {
     fn cluster_id(&self) -> [u8; 16];
     /// All nodes, by ascending id.
     fn nodes(&self) -> &[Node];
-    /// The shard whose port this is.
+    /// The shard that serves this connection.
     fn own(&self) -> Place;
     /// How the slots were dealt to the groups that the cluster began with.
     fn slot_map(&self) -> SlotMap;
@@ -243,6 +243,20 @@ impl dyn ClusterView + '_ {
     /// The version of Redis that the cluster reports.
     pub(crate) fn redis_version(&self) -> String {
         self.setup().settings.version.at(self.level()).to_string()
+    }
+
+    /// The shard whose port this connection has reached. By default all shards share the port of shard 0.
+    pub(crate) fn own_endpoint(&self) -> Place {
+        match self.redirect() {
+            Redirect::Proxy => Place { shard: 0, ..self.own() },
+            Redirect::Moved => self.own(),
+        }
+    }
+
+    /// The number of that port, as clients are told it.
+    pub(crate) fn own_port(&self) -> u16 {
+        let own = self.own_endpoint();
+        self.nodes().iter().find(|node| node.id == own.node).map_or(0, |node| node.shard_port(own.shard))
     }
 
     /// Notes a denial for ACL LOG.

@@ -130,16 +130,6 @@ impl View {
         self.options.sentinel.as_ref().map(|address| address.port)
     }
 
-    /// Whether a client at this port has chosen this shard. The port of shard 0 is that of all shards.
-    pub(super) fn is_own_port(&self, port: u16) -> bool {
-        self.shard > 0
-            && self
-                .options
-                .client
-                .as_ref()
-                .is_some_and(|first| first.port.checked_add(self.shard) == Some(port))
-    }
-
     /// The number of a client host's seat.
     pub(super) fn seat_of(&self, host: IpAddr) -> u8 {
         let hash = || redis::hash::sip13(host.to_canonical().to_string().as_bytes()).to_le_bytes()[0];

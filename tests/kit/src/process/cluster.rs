@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use super::options::{Options, data_of, serve_args};
+use super::options::{Options, Redirect, data_of, serve_args};
 use super::status::NodeStatus;
 use super::turns::Turn;
 use super::{Process, Spec, TempDir, data_dir, find_ringraft};
@@ -35,6 +35,7 @@ struct Node {
 pub struct Cluster {
     nodes: Vec<Node>,
     shards: u16,
+    redirect: Redirect,
     dir: PathBuf,
     binary: PathBuf,
     /// Removed after the nodes have ended: fields are dropped in order.
@@ -86,7 +87,8 @@ impl Cluster {
             Node { client: *client, peer: *peer, pages, spec, process: None, paused: false, belongs }
         };
         let nodes = ports.iter().zip(1..).map(node).collect();
-        Ok(Cluster { nodes, shards: options.shards, dir, binary, _temporary: temporary, _turn: turn })
+        let Options { shards, redirect, .. } = *options;
+        Ok(Cluster { nodes, shards, redirect, dir, binary, _temporary: temporary, _turn: turn })
     }
 
     /// The ids of all nodes.
@@ -117,7 +119,7 @@ impl Cluster {
         self.node(id).spec.clone()
     }
 
-    /// Where a node's shard 0 listens for clients. Shard k listens k ports above it.
+    /// Where a node listens for clients.
     pub fn address(&self, id: u16) -> SocketAddr {
         self.node(id).client
     }
@@ -136,13 +138,14 @@ impl Cluster {
         self.node(id).pages.expect("the cluster was started with pages")
     }
 
-    /// Where a node's shards listen for clients.
+    /// A client address for each shard of a node. With [`Redirect::Moved`] it is that shard's port. Otherwise
+    /// it is the node's only one, whose connections go in turn to the shards that have keys.
     pub fn shard_addresses(&self, id: u16) -> Vec<SocketAddr> {
-        let first = self.address(id);
-        (0..self.shards).map(|shard| SocketAddr::new(first.ip(), first.port() + shard)).collect()
+        let (first, step) = (self.address(id), u16::from(self.redirect == Redirect::Moved));
+        (0..self.shards).map(|shard| SocketAddr::new(first.ip(), first.port() + shard * step)).collect()
     }
 
-    /// All clients' addresses of all nodes, whether they run or not.
+    /// The [addresses for the shards](Cluster::shard_addresses) of all nodes, whether they run or not.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.ids().flat_map(|id| self.shard_addresses(id)).collect()
     }
@@ -300,7 +303,7 @@ impl Cluster {
         }
     }
 
-    /// A connection to a node's shard 0.
+    /// A connection to a node.
     ///
     /// # Errors
     ///
@@ -315,16 +318,13 @@ impl Cluster {
     ///
     /// A sentence.
     pub fn status(&self, id: u16) -> Result<NodeStatus, String> {
-        let mut all = NodeStatus::default();
-        for address in self.shard_addresses(id) {
-            let failed = |error: std::io::Error| format!("node {id} at {address}: {error}");
-            let mut client = Client::connect(address, STATUS_TIME).map_err(failed)?;
-            match client.line("RINGRAFT STATUS").map_err(failed)? {
-                Value::Bulk(text) => all = all.merge(NodeStatus::parse(&String::from_utf8_lossy(&text))?),
-                other => return Err(format!("node {id}: RINGRAFT STATUS answered {other:?}")),
-            }
+        let address = self.address(id);
+        let failed = |error: std::io::Error| format!("node {id} at {address}: {error}");
+        let mut client = Client::connect(address, STATUS_TIME).map_err(failed)?;
+        match client.line("RINGRAFT STATUS").map_err(failed)? {
+            Value::Bulk(text) => NodeStatus::parse(&String::from_utf8_lossy(&text)),
+            other => Err(format!("node {id}: RINGRAFT STATUS answered {other:?}")),
         }
-        Ok(all)
     }
 
     pub(super) fn statuses(&self) -> Result<Vec<NodeStatus>, String> {

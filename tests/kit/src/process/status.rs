@@ -66,17 +66,6 @@ impl NodeStatus {
         Ok(NodeStatus { groups, raft_messages_sent, beats_sent, links_damaged }.sorted())
     }
 
-    /// Adds what another shard of the same node said. Counts are the node's already: the later ones stay.
-    pub fn merge(mut self, other: NodeStatus) -> NodeStatus {
-        self.raft_messages_sent = self.raft_messages_sent.max(other.raft_messages_sent);
-        self.beats_sent = self.beats_sent.max(other.beats_sent);
-        self.links_damaged = self.links_damaged.max(other.links_damaged);
-        let new = |group: &GroupStatus| self.groups.iter().all(|known| known.group != group.group);
-        let added: Vec<GroupStatus> = other.groups.into_iter().filter(new).collect();
-        self.groups.extend(added);
-        self.sorted()
-    }
-
     fn sorted(mut self) -> NodeStatus {
         self.groups.sort_unstable_by_key(|group| group.group);
         self
@@ -88,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_is_read_and_merged_and_what_is_missing_is_named() {
+    fn status_is_read_and_what_is_missing_is_named() {
         let text = r#"{"node":1,"groups":[{"id":2,"leader":1,"last":9,"applied":8,"snapshot":7,"term":3,"quiesced":true,"more":true},
             {"id":0,"leader":null,"last":1,"applied":1,"snapshot":0}]}"#;
         let status = NodeStatus::parse(text).unwrap();
@@ -110,11 +99,7 @@ mod tests {
             term: 3,
             quiesced: true,
         };
-        assert_eq!(status.groups, [zero.clone(), two.clone()]);
-        let one = GroupStatus { group: 1, ..zero.clone() };
-        let merged =
-            status.merge(NodeStatus { groups: vec![one.clone(), two.clone()], ..NodeStatus::default() });
-        assert_eq!(merged.groups, [zero, one, two]);
+        assert_eq!(status.groups, [zero, two]);
         let error = NodeStatus::parse(r#"{"groups":[{"id":1,"last":1}]}"#).unwrap_err();
         assert!(error.contains("`applied`"), "{error}");
         assert!(NodeStatus::parse("ERR").is_err());

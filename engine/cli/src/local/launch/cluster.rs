@@ -81,7 +81,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Client addresses of shard 0 of all nodes.
+    /// Client addresses of all nodes.
     pub fn clients(&self) -> Vec<SocketAddr> {
         self.ports.plans().iter().map(|ports| ports.client).collect()
     }

@@ -1,5 +1,4 @@
-//! Free ports: shard k listens on port + k, so every node needs a run of free ports for clients, and one for
-//! peers.
+//! Free ports: every node needs one for clients, and a run of one for each shard for peers.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,7 +11,7 @@ const TRIES: usize = 1000;
 /// The first ports of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortPlan {
-    /// The client address of shard 0.
+    /// The client address.
     pub client: SocketAddr,
     /// The peer address of shard 0.
     pub peer: SocketAddr,
@@ -26,8 +25,8 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Runs of `shards` free loopback ports for `nodes` nodes: 6101, 6201, ... and 7101, 7201, ... where those
-    /// are free.
+    /// Free loopback ports for `nodes` nodes of `shards` shards: 6101, 6201, ... and from 7101, 7201, ... on
+    /// where those are free.
     ///
     /// # Errors
     /// There is no such run, or loopback cannot be bound at all.
@@ -35,7 +34,7 @@ impl Ports {
         let mut ports = Ports { plans: Vec::new(), held: Vec::new() };
         for node in 0..nodes {
             let mut held = Vec::new();
-            let client = find(6101 + 100 * node, shards, &mut held)?;
+            let client = find(6101 + 100 * node, 1, &mut held)?;
             let peer = find(7101 + 100 * node, shards, &mut held)?;
             ports.plans.push(PortPlan { client: loopback(client), peer: loopback(peer) });
             ports.held.push(held);
@@ -88,9 +87,9 @@ mod tests {
     #[test]
     fn runs_do_not_overlap_and_are_free() {
         let found = Ports::find(3, 4).unwrap();
-        let firsts = found.plans().iter().flat_map(|plan| [plan.client.port(), plan.peer.port()]);
-        let ports: HashSet<u16> = firsts.flat_map(|first| first..first + 4).collect();
-        assert_eq!(ports.len(), 3 * 2 * 4);
+        let of_node = |plan: &PortPlan| (plan.peer.port()..plan.peer.port() + 4).chain([plan.client.port()]);
+        let ports: HashSet<u16> = found.plans().iter().flat_map(of_node).collect();
+        assert_eq!(ports.len(), 3 * (4 + 1));
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl Connection {
 }
 
 impl Clients {
-    /// Counts the busy connections, and has those leave that belong elsewhere. A client that has chosen this shard's port stays.
+    /// Counts the busy connections, and has those leave that belong elsewhere.
     pub(crate) fn review_relocation(&mut self, host: &mut Host<'_>) {
         let (hosts, now, own) = (host.hosts_of_keys(), self.connections.now, &mut self.relocation);
         if self.directory.placement.shards == 1
@@ -147,11 +147,7 @@ impl Clients {
         }
         own.has_several_hosts = hosts.len() > 1;
         let (mut busy, clients_max) = (0, self.view.clients_max().0);
-        for client in self
-            .connections
-            .iter_mut()
-            .filter(|client| !self.view.is_own_port(client.session.local_address.port()))
-        {
+        for client in self.connections.iter_mut() {
             let (can_relocate, affinity) = (client.can_relocate(), &mut client.affinity);
             if std::mem::replace(&mut affinity.next_reply, client.replies.next()) != client.replies.next() {
                 affinity.busy_until = now + BUSY_FOR;

@@ -280,7 +280,7 @@ fn databases_have_keys_of_their_own() {
 
 #[test]
 fn the_shape_of_the_cluster_in_all_its_forms() {
-    let mut cluster = FakeCluster::new(6, Redirect::Proxy);
+    let mut cluster = FakeCluster::new(6, Redirect::Moved);
     cluster.view.leaders[1] = Some(Leader { place: place(1, 0), current: true });
     cluster.view.leaders[5] = None;
     let id = node_id(*b"cluster-identity", place(1, 0));
@@ -319,23 +319,51 @@ fn the_shape_of_the_cluster_in_all_its_forms() {
 }
 
 #[test]
-fn nodes_that_lead_nothing_are_replicas_unless_clients_are_redirected() {
-    let mut cluster = FakeCluster::new(1, Redirect::Proxy);
+fn one_master_has_all_slots_and_the_other_nodes_are_its_replicas_unless_clients_are_redirected() {
+    let mut cluster = FakeCluster::new(6, Redirect::Proxy);
+    cluster.view.own = place(1, 1);
     cluster.view.nodes[2].reachable = false;
     let (slots, master) = (cluster.line("CLUSTER SLOTS"), node_id(*b"cluster-identity", place(1, 0)));
     assert!(
-        slots.starts_with("*1\r\n*4\r\n") && slots.contains(":6200\r\n") && !slots.contains(":6300"),
+        slots.starts_with("*1\r\n*4\r\n:0\r\n:16383\r\n")
+            && slots.contains(":6200\r\n")
+            && !slots.contains(":6300"),
         "{slots}"
     );
     let nodes = cluster.line("CLUSTER NODES");
+    assert!(
+        nodes.contains(&format!("{master} 127.0.0.1:6100@16100 myself,master - 0 0 7 connected 0-16383\n"))
+    );
     for replica in [":6200@16200 slave", ":6300@16300 slave,fail"] {
         assert!(nodes.contains(&format!("{replica} {master} ")), "{nodes}");
     }
+    assert_eq!(nodes.matches('@').count(), 3, "{nodes}");
     let shards = cluster.line("CLUSTER SHARDS");
-    assert!(shards.starts_with("*4\r\n") && shards.matches("\r\nreplica\r\n").count() == 2, "{shards}");
+    assert!(shards.starts_with("*1\r\n") && shards.matches("\r\nreplica\r\n").count() == 2, "{shards}");
+    assert!(cluster.line("CLUSTER INFO").contains("cluster_known_nodes:3\r\ncluster_size:1\r\n"));
+    // Every shard of a node gives the same identity and port.
+    assert_eq!(cluster.line("CLUSTER MYID"), format!("$40\r\n{master}\r\n"));
+    assert!(cluster.line("INFO server").contains(&format!("run_id:{master}\r\ntcp_port:6100\r\n")));
+    assert!(cluster.line("CONFIG GET port").ends_with("6100\r\n"));
     cluster.view.redirect = Redirect::Moved;
-    assert!(cluster.line("CLUSTER SLOTS").starts_with("*1\r\n*3\r\n"));
+    assert!(cluster.line("CLUSTER SLOTS").starts_with("*6\r\n*3\r\n"));
+    assert!(cluster.line("CONFIG GET port").ends_with("6101\r\n"));
     assert!(cluster.line("SENTINEL MASTERS").contains("--redirect moved"));
+}
+
+#[test]
+fn stack_exchange_redis_finds_a_cluster_only_where_clients_are_redirected() {
+    for handshake in ["CLIENT SETINFO lib-name SE.Redis-aspnet", "SENTINEL MASTERS"] {
+        for redirect in [Redirect::Proxy, Redirect::Moved] {
+            let mut cluster = FakeCluster::new(6, redirect);
+            cluster.line(handshake);
+            for question in ["CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER INFO"] {
+                let reply = cluster.line(question);
+                let is_refused = reply.starts_with("-ERR This instance has cluster support disabled");
+                assert_eq!(is_refused, redirect == Redirect::Proxy, "{handshake}, {question}: {reply}");
+            }
+        }
+    }
 }
 
 #[test]
