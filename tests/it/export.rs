@@ -21,7 +21,7 @@ use super::import::{
 };
 
 /// What a server holds that has loaded the dump.rdb of `dir`.
-fn loaded(program: &str, dir: &Path) -> Option<BTreeMap<String, String>> {
+pub fn loaded(program: &str, dir: &Path) -> Option<BTreeMap<String, String>> {
     let server =
         Redis::start_in(&needs::program(program)?, dir, &["--sanitize-dump-payload", "yes", "--save", ""]);
     Some(contents(server.as_ref().expect("it loads the file").address(), &[]))
@@ -78,11 +78,7 @@ fn a_follower_serves_sync_with_all_acknowledged_writes() {
     fill_types(cluster.address(1));
     fill_field_deadlines(cluster.address(1));
     let (node, client) = (cluster.address(2), &mut connect(cluster.address(2)));
-    assert_eq!(lines(client, "SAVE; BGSAVE"), Value::Simple("Background saving started".into()));
-    let is_saved =
-        || cluster.status(2).is_ok_and(|status| status.groups.iter().all(|group| group.snapshot > 0));
-    assert!(poll::until(Instant::now() + PATIENCE, is_saved));
-    assert!(matches!(lines(client, "SET after 1; LASTSAVE"), Value::Integer(1_700_000_000..)));
+    lines(client, "SET after 1");
     assert_error(client, "SYNC", "ERR SYNC must follow REPLCONF");
 
     // The file comes behind the earlier replies, and a client that leaves makes room for the next.
@@ -236,9 +232,18 @@ fn strings_at_the_edges_of_all_encodings_load_into_each_server() {
     ["redis", "valkey"]
         .into_iter()
         .for_each(|reader| refused(&export(reader), 2, &["the stream", "redis-8.8"]));
-    refused(&shell(dir.path(), &format!("redis-cli -p {} --rdb synced.rdb", target.port())), 0, &[]);
-    let is_named = |key| cluster.log(1).lines().any(|line| line.contains("misread") && line.contains(key));
-    assert!(is_named("x16378") && !is_named("x16377") && !is_named("s16378"), "{}", cluster.log(1));
+    // These do not know their reader.
+    let syncer = &mut connect(target);
+    lines(syncer, "REPLCONF rdb-only 1");
+    assert_error(syncer, "SYNC", "ERR no RDB file was made: the stream ");
+    assert_error(client, "SAVE", "ERR dump.rdb was not written: the stream ");
+    for key in ["x16378", "y16378", "x2097146"] {
+        assert_error(client, &format!("DUMP {key}"), "ERR this stream has a string of a size");
+    }
+    lines(client, "DUMP x16377; DUMP x16379; DUMP s16378; DUMP h16378");
+    let replies = lines(client, "MULTI; SET written 1; DUMP x16378; EXEC");
+    let codes = Vec::from_iter(replies.items().expect("two replies").iter().map(Value::error_code));
+    assert_eq!(codes, [None, Some("ERR")]);
     let wanted = contents(target, NEWER);
     for (program, reader) in [("redis-server", "redis-7.0"), (REDIS_8, "redis-8.8"), (VALKEY_9, "valkey-9.1")]
     {

@@ -59,6 +59,7 @@ mod rest;
 mod returning;
 mod room;
 mod rotten;
+mod saving;
 mod scripted_sim;
 mod scripts;
 mod sentinel;

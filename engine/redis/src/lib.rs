@@ -75,12 +75,12 @@ pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};
 pub use front::fast_path::FastPath;
 pub use front::gather::{Gather, Worded};
 pub use front::plan::{
-    Ask, Asked, CALLS, Plan, Request, Way, container, is_about_node, is_paused, plan, refuse, refuse_bytes,
-    syntax_error,
+    Ask, Asked, CALLS, Plan, Request, SaveReply, Way, container, is_about_node, is_paused, plan, refuse,
+    refuse_bytes, syntax_error,
 };
 pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};
-pub use front::view::{ClusterView, Leader, Node, Place, Redirect, Statistics, moved, node_id};
+pub use front::view::{ClusterView, Leader, Node, Place, Redirect, SaveStatus, Statistics, moved, node_id};
 pub use front::{tracking::Tracking, transaction::Watch, transaction::WatchedSlots, transfer};
 pub use net::ranges::Ranges;
 pub use registry::{clients_ask, help};

@@ -86,7 +86,7 @@ impl<'p> Servers<'p> {
 
     /// Restarts both. The node then has all keys in its files.
     fn restart(&mut self) -> anyhow::Result<()> {
-        self.connect()?[0].call(&["SAVE"])?;
+        self.connect()?;
         self.node.stop(1).and_then(|_| self.node.start_node(1)).map_err(Error::msg)?;
         self.redis.kill();
         self.redis = Redis::start_in(self.program, self.dir.path(), &REDIS_ARGS).map_err(Error::msg)?;

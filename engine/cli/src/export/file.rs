@@ -53,10 +53,7 @@ fn write(
         None => State::take(&status::resolve(&args.target)?, scratch, args.wait, args.extent)?,
     };
     if let Some(key) = &state.content.disputed_stream {
-        let what = format!(
-            "the stream {} has a string of a size at which a server crashes on the file of another version",
-            key.escape_ascii()
-        );
+        let what = format!("the stream {} {}", key.escape_ascii(), redis::rdb::DISPUTED);
         if reader.lengths().is_none() {
             return Err(Failure::usage(format!(
                 "{what}: give --for redis-7.4, redis-8.8, valkey-9.0 or valkey-9.1, or use --follow"

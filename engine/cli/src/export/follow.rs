@@ -187,7 +187,7 @@ impl Export<'_> {
         }
         if !large.is_empty() {
             eprintln!(
-                "ringraft: {} changed keys are too large for DUMP, and are read from a backup",
+                "ringraft: {} changed keys are refused by DUMP, and are read from a backup",
                 large.len()
             );
             let state = self.state()?;

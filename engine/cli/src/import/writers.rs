@@ -89,11 +89,13 @@ fn infos(server: &Server) -> io::Result<Infos> {
 
 fn judge(before: &str, after: &str) -> Verdict {
     let both = |name| [before, after].map(|info| info_field(info, name));
-    let is_replica = both("role")[0] == Some("slave") && both("ringraft_nodes")[0].is_none();
-    // A primary's count of changes is exact. But a save resets it, and some servers always show 0.
+    let is_ringraft = both("ringraft_nodes")[0].is_some();
+    let is_replica = both("role")[0] == Some("slave") && !is_ringraft;
+    // A primary's count of changes is exact. But a save resets it, and some servers always show 0. A ringraft
+    // node counts log entries there, also those of expiry and elections.
     let [save_before, save_after] = both("rdb_last_save_time");
     match both("rdb_changes_since_last_save").map(|count| count?.parse::<u64>().ok()) {
-        _ if is_replica => {}
+        _ if is_replica || is_ringraft => {}
         [Some(old), Some(new)] if new > old => return Verdict::Written,
         [Some(old @ 1..), Some(new)] if new == old && save_before == save_after => return Verdict::Unchanged,
         _ => {}
@@ -152,6 +154,8 @@ mod tests {
             ("set=5", "info=9", Verdict::Unknown),
             ("role:slave changes=1", "role:slave changes=2 del=1", Verdict::Removals),
             ("role:slave changes=1", "role:slave changes=3 del=1 set=1", Verdict::Written),
+            ("ringraft_nodes:3 changes=3", "changes=4 info=1", Verdict::Unchanged),
+            ("ringraft_nodes:3 changes=3", "changes=3 set=1", Verdict::Written),
             ("role:slave ringraft_nodes:3", "role:slave del=1", Verdict::Written),
         ] {
             assert_eq!(judge(&info(before), &info(after)), verdict, "{before} -> {after}");

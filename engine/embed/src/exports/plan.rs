@@ -76,6 +76,6 @@ pub fn plan<'a>(
         Own::Broadcast(broadcast, gather) => Plan::Broadcast(broadcast, gather),
         Own::Status(words) => Plan::Status(words),
         Own::Files(ask) => Plan::Files(ask),
-        Own::CheckpointAll | Own::Sync | Own::Cut => Plan::TakeSnapshots,
+        Own::CheckpointAll | Own::Save(_) | Own::Sync | Own::Cut => Plan::TakeSnapshots,
     }
 }

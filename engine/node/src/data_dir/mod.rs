@@ -18,12 +18,15 @@
 //! DIR/groups                       the table of groups, from the first split or merge on
 //! DIR/shards-N                     only while the node changes to N shards: the new ones
 //! DIR/resharded                    the boot number before the last such change
+//! DIR/dump.rdb                     only after SAVE or BGSAVE: all keys, for other servers
+//! DIR/dump.tmp                     only while that file is made
 //! DIR/log-end-000                  how far the shard's log has been durable
 //! DIR/shard-000/log                the shard's log
 //! DIR/shard-000/snapshots          the shard's snapshot files
 //! ```
 
 mod claimed;
+pub mod dump;
 mod durable;
 mod error;
 #[cfg(feature = "fuzzing")]

@@ -125,6 +125,9 @@ impl DataDir {
             passwords: read_passwords(dir)?,
             _lock: lock,
         };
+        if let Err(error) = super::dump::remove_work_dir(dir) {
+            tracing::warn!(%error, "the remains of an unfinished SAVE cannot be removed");
+        }
         remove_partial_files(dir, opened.identity.shards);
         opened.finish_forming(record)?;
         opened.adopt_corrections(&wanted)?;

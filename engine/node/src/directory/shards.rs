@@ -44,6 +44,8 @@ pub struct ShardFacts {
     pub(crate) dataset: DatasetFacts,
     /// The bytes that the shard has flushed since it last deleted files. That much disk space will be freed.
     pub(crate) flushed_bytes: AtomicU64,
+    /// The free bytes of the disk below which the shard begins to save room.
+    pub(crate) plenty_bytes: AtomicU64,
     pub(crate) compactions: CompactionFacts,
     key_counts: Mutex<Vec<KeyCount>>,
     /// Its thread, once that runs.
@@ -142,6 +144,11 @@ impl ShardTable {
     /// The same, and whether a slot move is known here only by half.
     pub(crate) fn dataset(&self) -> (u64, bool) {
         dataset::total(self.iter().map(|shard| &shard.dataset))
+    }
+
+    /// The free bytes that other files must leave on the disk of the data directory, so that no write waits.
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        self.iter().map(|shard| shard.plenty_bytes.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
     /// How many keys each database has, in all groups.

@@ -31,6 +31,9 @@ const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// How long this node may take to catch up with a group and to save it.
 const SAVE_WAIT: Duration = Duration::from_secs(600);
 
+/// Fails unless the disk can spare a number of bytes.
+pub type RoomCheck<'r> = &'r dyn Fn(u64) -> Result<(), BackupError>;
+
 /// A backup by a thread that may block.
 pub struct Backup<'d> {
     /// The node.
@@ -42,6 +45,11 @@ pub struct Backup<'d> {
 impl Backup<'_> {
     /// Writes it into a directory that is empty or missing.
     pub fn write(&self, out: &Path) -> Result<(), BackupError> {
+        self.write_within(out, &|_| Ok(()))
+    }
+
+    /// Writes it like [`Backup::write`], and asks `room` before it adds bytes to the disk.
+    pub fn write_within(&self, out: &Path, room: RoomCheck<'_>) -> Result<(), BackupError> {
         let _one_at_a_time = self.directory.backing_up.lock().unwrap_or_else(PoisonError::into_inner);
         let (began, directory) = (SystemTime::now(), self.directory);
         prepare(out)?;
@@ -49,12 +57,12 @@ impl Backup<'_> {
         let map = self.ranges_of(&table, &moment)?;
         for GroupMoment { range, index } in &moment {
             let manifest = self.frozen(range.group, *index)?;
-            copied.push((self.copy(&manifest, range, out)?, manifest));
+            copied.push((self.copy(&manifest, range, out, room)?, manifest));
         }
         if moment.is_empty() {
             for range in table.ranges.by_id().filter(|range| !range.slots.is_empty()) {
                 let manifest = self.checkpoint(range.group)?;
-                copied.push((self.copy(&manifest, &range, out)?, manifest));
+                copied.push((self.copy(&manifest, &range, out, room)?, manifest));
             }
             if table.order.is_some() || self.table_version()? != table.version {
                 return Err(BackupError::Unavailable(SLOTS_HAVE_MOVED.to_owned()));
@@ -212,6 +220,7 @@ impl Backup<'_> {
         Manifest { group, id, runs, .. }: &Manifest,
         GroupRange { slots, .. }: &GroupRange,
         out: &Path,
+        room: RoomCheck<'_>,
     ) -> Result<catalog::Group, BackupError> {
         let files = runs
             .iter()
@@ -226,6 +235,7 @@ impl Backup<'_> {
             let path = dir.join(run.name.file_name());
             let mut file = create_file(&path).map_err(disk_failed(&path))?;
             for offset in (0..run.bytes).step_by(READ_BYTES_MAX as usize) {
+                room(run.bytes - offset)?;
                 let read =
                     || self.ask_files(FilesAsk::Read { name: run.name, offset, bytes: READ_BYTES_MAX });
                 file.write_all(&self.repeat(SAVE_WAIT, "other backups are still reading", read)?)

@@ -79,7 +79,7 @@ impl Given<'_> {
         self.check_sentinel()
     }
 
-    /// A connection's port tells whether it is a Sentinel client's, so the port differs from the client port on any host.
+    /// A connection's port tells whether it is a Sentinel client's, so it is never the client port.
     fn check_sentinel(&self) -> Result<(), String> {
         let Some(sentinel) = &self.options.sentinel else { return Ok(()) };
         match &self.options.client {

@@ -16,12 +16,10 @@ use net::resp::{Proto, reply};
 use std::borrow::Cow;
 
 /// Settings that are as they are: what tools decide on, answered truthfully.
-const FIXED: [(&str, &str); 12] = [
+const FIXED: [(&str, &str); 10] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("bind", ""),
-    ("dbfilename", ""),
-    ("dir", ""),
     ("io-threads", "1"),
     ("min-replicas-max-lag", "10"),
     ("min-replicas-to-write", "0"),
@@ -146,8 +144,11 @@ fn all(view: &dyn ClusterView) -> Vec<(&'static str, Cow<'static, str>)> {
         Ok(()) => view.request_bytes_max().min(crate::STRING_BYTES_MAX),
         Err(_) => VALUE_BYTES_MAX,
     };
+    let (dir, file_name) = view.save_place();
     let variable = [
         ("databases", Cow::from(databases.to_string())),
+        ("dbfilename", file_name.into()),
+        ("dir", dir.into()),
         ("cluster-enabled", Cow::Borrowed(cluster)),
         (LOG_LEVEL, view.log_level().into()),
         (CLIENTS_MAX, view.statistics().clients_max.to_string().into()),

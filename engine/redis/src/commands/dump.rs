@@ -11,7 +11,7 @@ use crate::base::errors::Stop;
 use crate::base::events::Class;
 use crate::data::keyspace::Expires;
 use crate::data::rdb::stored::{self, Checked};
-use crate::data::rdb::{Payload, REPLAY};
+use crate::data::rdb::{DISPUTED, Payload, REPLAY};
 use crate::exec::work::Job;
 use crate::front::migrate;
 use crate::front::plan::{Ask, Plan, refuse, syntax_error};
@@ -60,12 +60,19 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 fn dump(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (db, key) = job.key_in(1)?;
+    let ((db, key), dialect) = (job.key_in(1)?, job.dialect());
     let (keys, out) = job.read()?;
-    match keys.value(db, key) {
-        Some(found) => long_bulk(out, &stored::dump(found, keys)?),
-        None => value(None, out),
+    let Some(found) = keys.value(db, key) else {
+        value(None, out);
+        return Ok(());
+    };
+    let encoder = stored::encode(found, keys)?;
+    // In the older dialect a log can have DUMP in a transaction, whose effect depends on the room that the
+    // reply takes. Since then the leader alone runs such a transaction.
+    if encoder.is_disputed && dialect.is_8() {
+        return Err(format!("ERR this stream {DISPUTED}: use MIGRATE, or `ringraft export --for`").into());
     }
+    long_bulk(out, &encoder.payload());
     Ok(())
 }
 

@@ -236,17 +236,7 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
             ("tracking_clients", metric(statistics, "ringraft_tracking_clients")),
         ],
         "memory" => memory(statistics, view),
-        "persistence" => vec![
-            ("loading", "0".into()),
-            // Every change is saved before its reply.
-            ("rdb_changes_since_last_save", "0".into()),
-            ("rdb_last_save_time", view.unix_time().as_secs().to_string()),
-            ("rdb_last_bgsave_status", "ok".into()),
-            ("rdb_bgsave_in_progress", "0".into()),
-            ("aof_enabled", "1".into()),
-            ("aof_rewrite_in_progress", "0".into()),
-            ("aof_last_write_status", "ok".into()),
-        ],
+        "persistence" => persistence(view),
         "stats" => [stats(statistics), denials(view)].concat(),
         "cpu" => vec![
             ("used_cpu_sys", seconds(statistics.cpu_system)),
@@ -265,6 +255,25 @@ fn fields(section: &str, statistics: &Statistics, view: &dyn ClusterView) -> Fie
         }
         _ => Vec::new(),
     }
+}
+
+fn persistence(view: &dyn ClusterView) -> Fields {
+    let status = view.save_status();
+    let running_for = status.running_since.map(|since| view.unix_time().saturating_sub(since));
+    let whole_seconds = |time: Option<Duration>| time.map_or("-1".into(), |time| time.as_secs().to_string());
+    vec![
+        ("loading", "0".into()),
+        ("rdb_changes_since_last_save", status.unsaved_entries.to_string()),
+        ("rdb_bgsave_in_progress", u8::from(running_for.is_some()).to_string()),
+        ("rdb_last_save_time", status.saved_at.as_secs().to_string()),
+        ("rdb_last_bgsave_status", if status.has_failed { "err" } else { "ok" }.into()),
+        ("rdb_last_bgsave_time_sec", whole_seconds(status.last_took)),
+        ("rdb_current_bgsave_time_sec", whole_seconds(running_for)),
+        ("rdb_saves", status.saves_total.to_string()),
+        ("aof_enabled", "1".into()),
+        ("aof_rewrite_in_progress", "0".into()),
+        ("aof_last_write_status", "ok".into()),
+    ]
 }
 
 fn ringraft(statistics: &Statistics, view: &dyn ClusterView) -> Fields {

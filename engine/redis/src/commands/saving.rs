@@ -1,9 +1,9 @@
-//! SAVE, BGSAVE and LASTSAVE on a server whose writes are on disk before their replies, and the SYNC of `redis-cli --rdb`.
+//! The commands that make an RDB file: SAVE, BGSAVE and LASTSAVE, and the SYNC of `redis-cli --rdb`.
 
 use net::resp::reply;
 
 use crate::base::args::is;
-use crate::front::plan::{Ask, Plan, refuse, syntax_error};
+use crate::front::plan::{Ask, Plan, SaveReply, refuse, syntax_error};
 use crate::front::table::{Front, Row};
 
 const fn admin(name: &'static str, arity: i8, front: Front) -> Row {
@@ -11,28 +11,28 @@ const fn admin(name: &'static str, arity: i8, front: Front) -> Row {
 }
 
 pub(super) const ROWS: &[Row] = &[
-    admin("bgsave", -1, save_in_background).flags("admin noscript no_async_loading").about(
+    admin("bgsave", -1, save_in_background).flags("admin noscript no_async_loading").on_all_keys().about(
         "server",
         "1.0.0",
-        "Has this node take a snapshot of each group",
+        "Begins to write all keys and functions to this node's dump.rdb",
     ),
     Row::new("lastsave", 1, |ask| {
-        reply::integer(ask.out, ask.view.unix_time().as_secs().cast_signed());
+        reply::integer(ask.out, ask.view.save_status().saved_at.as_secs().cast_signed());
         Plan::Done
     })
     .flags("loading stale fast")
     .hints("@admin @dangerous", super::RANDOM)
     .level(3)
-    .about("server", "1.0.0", "The time up to which all acknowledged writes are on disk: now"),
+    .about("server", "1.0.0", "When this node's dump.rdb was written; 0 without one"),
     admin("replconf", -1, configure).flags("admin noscript loading stale allow_busy").about(
         "server",
         "3.0.0",
         "Prepares the SYNC of redis-cli --rdb",
     ),
-    admin("save", 1, |ask| ask.ok()).about(
+    admin("save", 1, |_| Plan::Save(SaveReply::AtEnd)).on_all_keys().about(
         "server",
         "1.0.0",
-        "Confirms that all acknowledged writes are on disk",
+        "Writes all keys and functions to this node's dump.rdb",
     ),
     admin("sync", 1, |_| Plan::Sync).on_all_keys().about(
         "server",
@@ -45,8 +45,7 @@ fn save_in_background<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     if ask.args.len() > 2 || ask.args.get(1).is_some_and(|word| !is(word, "schedule")) {
         return syntax_error(ask.out);
     }
-    reply::simple(ask.out, "Background saving started");
-    Plan::CheckpointAll
+    Plan::Save(SaveReply::AtStart)
 }
 
 fn configure<'a>(ask: Ask<'a, '_>) -> Plan<'a> {

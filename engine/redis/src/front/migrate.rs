@@ -14,7 +14,7 @@ use crate::base::answer::long_bulk;
 use crate::base::args::{Options, integer};
 use crate::base::errors::{SYNTAX, Stop};
 use crate::base::slot::key_slot;
-use crate::data::rdb::stored::dump;
+use crate::data::rdb::stored;
 use crate::data::rdb::{ItemLengths, Payload};
 use crate::entry::command::{Call, Command, List};
 use crate::exec::work::Job;
@@ -89,7 +89,7 @@ pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
     reply::array_header(out, 3 * found.len());
     found.into_iter().try_for_each(|(name, value)| {
         let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(now_ms).max(1)).to_string();
-        for word in [name, ttl.as_bytes(), &dump(value, keys)?[..]] {
+        for word in [name, ttl.as_bytes(), &stored::encode(value, keys)?.payload()[..]] {
             long_bulk(out, word);
         }
         room.check(out)

@@ -71,14 +71,25 @@ pub enum Plan<'a> {
     Status(&'a [&'a [u8]]),
     /// CONFIG RESETSTAT: the reply is written; what is counted for INFO starts anew.
     ResetStatistics,
-    /// RINGRAFT SNAPSHOT and BGSAVE: every group of this node is to be saved. The client gets `OK` unless its reply is written.
+    /// RINGRAFT SNAPSHOT: every group of this node is to take a checkpoint. The client gets `OK`.
     CheckpointAll,
+    /// SAVE and BGSAVE: this node writes all data to its `dump.rdb`.
+    Save(SaveReply),
     /// SYNC: the client gets all data as a file. Its next commands wait for that.
     Sync,
     /// RINGRAFT MOMENT: all groups are saved at one consistent cut, for a backup.
     Cut,
     /// RINGRAFT FILES, READ and SNAPSHOT GROUP: this shard's files of a group are asked for; its answer is the reply.
     Files(FilesAsk),
+}
+
+/// When a save gets its reply, for which the client's next commands wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SaveReply {
+    /// BGSAVE: when it has begun.
+    AtStart,
+    /// SAVE: when the file is durable.
+    AtEnd,
 }
 
 /// An encoded request to a group.

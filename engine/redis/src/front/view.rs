@@ -153,6 +153,14 @@ pub trait ClusterView {
     fn is_protected(&self) -> bool {
         true
     }
+    /// The folder and the name of the file that SAVE writes.
+    fn save_place(&self) -> (String, &'static str) {
+        Default::default()
+    }
+    /// The state of that file.
+    fn save_status(&self) -> SaveStatus {
+        SaveStatus::default()
+    }
     /// The level of this node's log, by its name in Redis.
     fn log_level(&self) -> &'static str {
         "notice"
@@ -263,6 +271,23 @@ impl dyn ClusterView + '_ {
     pub(crate) fn note_denial(&self, of: &Session, what: Denied) {
         self.journal().note_denial(&self.setup().settings, self.unix_time(), what, Some(of));
     }
+}
+
+/// The state of a node's `dump.rdb`, for LASTSAVE and INFO. Times count from 1970.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SaveStatus {
+    /// When the file was written; zero if there has been none.
+    pub saved_at: Duration,
+    /// When the save began that is under way.
+    pub running_since: Option<Duration>,
+    /// How long the last save took, if there was one since the start.
+    pub last_took: Option<Duration>,
+    /// Whether that save failed.
+    pub has_failed: bool,
+    /// The files that were written since the start.
+    pub saves_total: u64,
+    /// The entries of the groups' logs that the file may lack.
+    pub unsaved_entries: u64,
 }
 
 /// Numbers for INFO, of this node unless said otherwise.

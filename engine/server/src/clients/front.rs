@@ -267,6 +267,9 @@ impl Front for Clients {
         }
         self.record_answered(|| host.read_clock());
         self.advance_sync();
+        if !self.savers.is_empty() {
+            self.advance_saves();
+        }
         if self.has_leavers() {
             self.send_off_leavers(host);
         }

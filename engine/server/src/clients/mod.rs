@@ -95,6 +95,7 @@ struct Clients {
     caches: Caches,
     migrations: Migrations,
     syncing: Option<suspended::syncing::Syncing>,
+    savers: Vec<suspended::saving::Saver>,
     monitors: Monitors,
     pause: Pause,
     surveys: operators::surveys::Surveys,
@@ -145,6 +146,7 @@ impl Clients {
             caches: Caches::default(),
             migrations: Migrations::default(),
             syncing: None,
+            savers: Vec::new(),
             monitors: Monitors::default(),
             pause: Pause::default(),
             rates: Rates::default(),
@@ -184,7 +186,10 @@ impl Clients {
                     self.migrations.advance(connections, index, migration, step);
                 }
             }
-            Suspension::Syncing | Suspension::Staging(_) | Suspension::AwaitingReplicas(_) => {}
+            Suspension::Syncing
+            | Suspension::Saving
+            | Suspension::Staging(_)
+            | Suspension::AwaitingReplicas(_) => {}
             Suspension::ChangingSetup => {
                 self.messaging.queue(suspended::setup::on_answer(connections, index, outcome, bytes))
             }

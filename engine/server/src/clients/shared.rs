@@ -1,8 +1,9 @@
 //! What the clients of all shards of a node share.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use redis::ScriptTexts;
 use redis::activity::{CountedCalls, Journal};
@@ -10,6 +11,7 @@ use redis::activity::{CountedCalls, Journal};
 use super::messaging::relay::Heard;
 use super::transit::Transit;
 use crate::audience::Audience;
+use crate::saves::dump::Dump;
 
 pub(super) struct Shared {
     pub(super) audience: Arc<Audience>,
@@ -18,6 +20,7 @@ pub(super) struct Shared {
     /// A thread serves a SYNC.
     pub(super) is_syncing: AtomicBool,
     pub(super) transit: Transit,
+    dump: OnceLock<Arc<Dump>>,
     heard: Mutex<Heard>,
     journal: Mutex<Journal>,
     script_texts: Mutex<ScriptTexts>,
@@ -44,11 +47,17 @@ impl Shared {
             has_workers: AtomicBool::new(false),
             is_syncing: AtomicBool::new(false),
             transit: Transit::default(),
+            dump: OnceLock::new(),
             heard: Mutex::default(),
             journal: Mutex::default(),
             script_texts: Mutex::default(),
             shards,
         }
+    }
+
+    /// The node's `dump.rdb`, which the first shard to start looks for.
+    pub(super) fn dump(&self, data: &Path) -> Arc<Dump> {
+        Arc::clone(self.dump.get_or_init(|| Arc::new(Dump::find_in(data))))
     }
 
     pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {

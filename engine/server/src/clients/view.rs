@@ -12,6 +12,7 @@ use redis::activity::{CallStatistics, Journal};
 use super::connection::closing::Service;
 use super::connection::ids::node_of;
 use super::shared::Shared;
+use crate::saves::dump::Dump;
 use crate::setup::RedisSetup;
 use net::level::Feature;
 use net::ranges::Ranges;
@@ -23,7 +24,7 @@ use node::directory::{Contact, Directory, NodeFacts};
 use node::observe::metrics;
 use node::options::{LogLevel, Options};
 use node::shard::settings::ShardSettings;
-use redis::{ClusterView, Leader, Node, Place, RecentScripts, Redirect, Session, Statistics};
+use redis::{ClusterView, Leader, Node, Place, RecentScripts, Redirect, SaveStatus, Session, Statistics};
 
 /// A `maxmemory` below this has room for no key.
 const SMALLEST_KEY_BYTES: u64 = 32;
@@ -41,6 +42,7 @@ const SHARED_CLIENTS: Feature =
 pub(super) struct View {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
+    dump: Arc<Dump>,
     scripts: RefCell<RecentScripts>,
     shard: u16,
     redirect: Redirect,
@@ -81,6 +83,7 @@ impl View {
             input_bytes_max,
             memory_bytes: settings.memory_bytes,
             setup: setup_of(&settings.directory.access.valid()),
+            dump: shared.dump(&settings.options.data),
             scripts: RefCell::new(scripts),
             shared,
             is_out_of_memory: false,
@@ -118,6 +121,10 @@ impl View {
             0 => (self.directory.clients_max().min(SHARD_CLIENTS_MAX), None),
             of_node => (self.directory.clients_max(), Some(of_node.into())),
         }
+    }
+
+    pub(super) fn dump(&self) -> &Arc<Dump> {
+        &self.dump
     }
 
     /// Whether every port serves every key.
@@ -272,6 +279,15 @@ impl ClusterView for View {
 
     fn is_protected(&self) -> bool {
         self.directory.access.is_protected()
+    }
+
+    fn save_place(&self) -> (String, &'static str) {
+        (self.dump.dir().display().to_string(), node::data_dir::dump::FILE_NAME)
+    }
+
+    fn save_status(&self) -> SaveStatus {
+        let applied = |group| Some((group, self.directory.groups.get(group)?.applied));
+        self.dump.status(self.ranges.all().filter_map(applied))
     }
 
     fn log_level(&self) -> &'static str {

@@ -1,4 +1,4 @@
-//! Reads the saved files of groups without a machine, for the operators' tools and for SYNC. All of it blocks.
+//! Reads the saved files of groups without a machine, for the tools, SYNC and SAVE. All of it blocks.
 //!
 //! | file | job |
 //! |---|---|
@@ -8,10 +8,14 @@
 //! | `unfinished.rs` | the transactions that a stopped node has only prepared |
 //! | `replayed.rs` | a group after the entries of its log |
 //! | `settling.rs` | cuts and the owners of slots, which only those entries tell |
+//! | `rdb.rs` | an RDB file of a running node |
+//! | `dump.rs` | that file in the data directory |
 //! | `scratch.rs` | temporary room on a disk |
 
+pub(crate) mod dump;
 mod entries;
 mod parts;
+pub(crate) mod rdb;
 mod replayed;
 pub mod scratch;
 mod settling;

@@ -39,6 +39,8 @@ pub(super) struct Space {
     /// As last measured; `u64::MAX` if it is unknown.
     pub(super) free_bytes: u64,
     pub(super) verdict: DiskSpace,
+    /// The free bytes from which the verdict is [`DiskSpace::Plenty`].
+    pub(super) plenty_bytes: u64,
     /// The flushes still fit, and half a copy of the largest group.
     pub(super) has_half_reserve: bool,
     full_until: Time,
@@ -62,6 +64,7 @@ impl Space {
             segment_bytes,
             free_bytes: u64::MAX,
             verdict: DiskSpace::Plenty,
+            plenty_bytes: 0,
             has_half_reserve: true,
             full_until: Time(0),
             cramped_until: Time(0),
@@ -137,14 +140,13 @@ impl Space {
             self.free_bytes.saturating_add(lent_bytes).saturating_add_signed(needs.surplus_bytes);
         self.has_half_reserve = now >= self.full_until && left_bytes >= work_bytes + margin_bytes;
         let has_given_back = needs.own_surplus_bytes < 0;
+        self.plenty_bytes = reserve_bytes + entries_bytes + 2 * self.segment_bytes;
         self.verdict = match room_bytes {
             None if has_given_back && self.free_bytes < self.spared_bytes() + SMALL_FILE_BYTES => {
                 DiskSpace::Exhausted
             }
             None => DiskSpace::Low,
-            Some(_) if self.free_bytes < reserve_bytes + entries_bytes + 2 * self.segment_bytes => {
-                DiskSpace::Tight
-            }
+            Some(_) if self.free_bytes < self.plenty_bytes => DiskSpace::Tight,
             Some(_) => DiskSpace::Plenty,
         };
         let step_bytes = (room_bytes.unwrap_or(0) / 8).max(self.segment_bytes / 8);

@@ -44,7 +44,7 @@ pub struct Encoder {
     node: Option<Node>,
     entries: u64,
     /// Some element [is disputed](Element::is_disputed).
-    pub(super) is_disputed: bool,
+    pub(crate) is_disputed: bool,
     first: Option<StreamId>,
     state: StreamState,
     groups: Vec<Group>,

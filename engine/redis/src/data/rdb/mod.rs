@@ -37,6 +37,9 @@ use std::num::NonZeroU64;
 
 use crate::data::types::{Activity, StreamId};
 
+/// What errors say of a stream with an element that [is disputed](Element::is_disputed).
+pub const DISPUTED: &str = "has a string of a size at which a server crashes on the data of another version";
+
 /// A part of a value. A stream is its entries, then its state, then each group with its consumers, each followed by its pending entries.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Element<'a> {

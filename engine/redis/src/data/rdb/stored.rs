@@ -167,8 +167,8 @@ fn each_of_stream<E: From<RdbError>>(
     Ok(())
 }
 
-/// The payload of a stored value. That of a stream is for Redis 7.0 too.
-pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Stop> {
+/// Encodes a stored value for its payload. That of a stream is for Redis 7.0 too.
+pub(crate) fn encode(value: Value<'_>, keys: &dyn Keyspace) -> Result<Encoder, Stop> {
     let (known_bytes, bytes_max) =
         (StoredString::of(value).map_or(0, StoredString::length), keys.limits().reply_bytes);
     let (mut encoder, mut bytes) = (Encoder::with_capacity(known_bytes.min(bytes_max)), 0);
@@ -180,7 +180,7 @@ pub(crate) fn dump(value: Value<'_>, keys: &dyn Keyspace) -> Result<Vec<u8>, Sto
         encoder.add(element.with_time(|at| keys.to_wall_ms(at)).without_active_time());
         Ok(())
     })?;
-    Ok(encoder.payload())
+    Ok(encoder)
 }
 
 /// A payload that was read to its end, so that storing it cannot fail half way.

@@ -72,7 +72,7 @@ fn read(bytes: &[u8]) -> Result<String, RdbError> {
 }
 
 fn dump(keys: &TestKeys, key: &[u8]) -> Vec<u8> {
-    stored::dump(keys.peek(0, key).unwrap(), keys).unwrap()
+    stored::encode(keys.peek(0, key).unwrap(), keys).unwrap().payload()
 }
 
 #[test]

@@ -141,6 +141,8 @@ pub(crate) enum Suspension {
     Staging(Box<redis::stages::Staging>),
     /// SYNC, whose reply a thread makes.
     Syncing,
+    /// SAVE or BGSAVE.
+    Saving,
     /// A change of users or settings, on its way to group 0.
     ChangingSetup,
     /// A committed change on its way to all nodes, with the client's reply.

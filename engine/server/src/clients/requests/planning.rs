@@ -182,6 +182,7 @@ impl Clients {
                 self.begin_wait(command.client, command.end, replicas, timeout)
             }
             Plan::Migrate(migration) => self.begin_migration(command, migration),
+            Plan::Save(reply) => self.begin_save(command.client, command.end, reply),
             Plan::Sync => self.begin_sync(command.client, command.end, previous),
             plan => self.carry_out(command, plan, is_speculative, deadline, requests),
         }
@@ -227,7 +228,12 @@ impl Clients {
         let client = &mut self.connections[command.client];
         match plan {
             Plan::Done | Plan::Push => client.replies.push(&self.scratch, &mut client.out),
-            Plan::Block(_) | Plan::Wait { .. } | Plan::Sync | Plan::Migrate(_) | Plan::ChangeSetup(_) => {
+            Plan::Block(_)
+            | Plan::Wait { .. }
+            | Plan::Save(_)
+            | Plan::Sync
+            | Plan::Migrate(_)
+            | Plan::ChangeSetup(_) => {
                 unreachable!("they suspend")
             }
             Plan::Broadcast(broadcast, gather) => {
@@ -326,9 +332,7 @@ impl Clients {
                 if !matches!(self.store_requests.front(), Some(StoreRequest::CheckpointAll)) {
                     self.store_requests.push_front(StoreRequest::CheckpointAll);
                 }
-                if self.scratch.is_empty() {
-                    net::resp::reply::simple(&mut self.scratch, "OK");
-                }
+                net::resp::reply::ok(&mut self.scratch);
                 client.replies.push(&self.scratch, &mut client.out);
             }
             Plan::Files(ask) => {

@@ -2,6 +2,7 @@
 
 pub(super) mod blocking;
 pub(super) mod migrating;
+pub(super) mod saving;
 pub(super) mod setup;
 pub(super) mod staging;
 pub(super) mod syncing;

@@ -1,17 +1,15 @@
 //! SYNC: a thread backs this node up, makes an RDB file of that, and hands it to the shard as fast as the client reads.
 
 use std::fs::File;
-use std::io::{BufWriter, Read, Seek, Write};
+use std::io::{Read, Seek};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
-use node::backup::source::Source;
 use node::directory::Directory;
-use node::operators::backup::Backup;
 use redis::ClusterView;
-use redis::rdb::{FileWriter, Format};
 use redis::table::Row;
 use runtime::SocketId;
 
@@ -19,18 +17,15 @@ use crate::clients::Clients;
 use crate::clients::connection::Suspension;
 use crate::clients::connection::errors::NO_THREAD;
 use crate::clients::shared::Shared;
-use crate::saves::{each_entry, each_value, scratch};
+use crate::saves::rdb::{Error, RdbJob, lower_priority};
+use crate::saves::scratch;
 
 /// The bytes of one piece, and the unread bytes from which a client gets no further one.
 const PIECE_BYTES: usize = 256 << 10;
-/// The thread's niceness. It may share its core with the shard that started it.
-const NICENESS: i32 = 10;
 
 const NO_REPLICAS: &[u8] =
     b"-ERR SYNC must follow REPLCONF rdb-only 1: `ringraft export --follow` feeds a Redis\r\n";
 const BUSY: &[u8] = b"-TRYAGAIN this node serves another SYNC\r\n";
-
-type Error = Box<dyn std::error::Error>;
 
 /// A client in a SYNC, and the pieces of its reply.
 pub(crate) struct Syncing {
@@ -54,6 +49,7 @@ impl Clients {
         let job = Job {
             directory: Arc::clone(&self.directory),
             shared: Arc::clone(&self.shared),
+            data: self.view.dump().dir().to_owned(),
             shard: self.shard,
             timeout: Duration::from_micros(self.connections.deadline_us),
             now_ms: self.view.unix_time().as_millis().try_into().unwrap_or(0),
@@ -97,6 +93,7 @@ impl Clients {
 struct Job {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
+    data: PathBuf,
     shard: u16,
     timeout: Duration,
     now_ms: u64,
@@ -111,7 +108,7 @@ impl Drop for Job {
 
 impl Job {
     fn run(self) {
-        let _lowered = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+        lower_priority();
         let outcome = match self.make_file() {
             Ok(file) => self.send_file(file),
             Err(error) => {
@@ -130,33 +127,12 @@ impl Job {
 
     /// Makes an RDB file without a name.
     fn make_file(&self) -> Result<File, Error> {
-        let dir = scratch::directory_in(&scratch::usual_place())?;
-        Backup { directory: &self.directory, timeout: self.timeout }.write(dir.path())?;
-        let mut out = BufWriter::with_capacity(PIECE_BYTES, tempfile::tempfile_in(dir.path())?);
-        let (mut file, mut libraries) =
-            (FileWriter::new(&mut out, Format::default())?, std::collections::BTreeMap::new());
-        for group in &Source::open(dir.path())?.groups {
-            let code = each_value::<Error>(
-                |visit| each_entry(group, |_, key, value| visit(key, value)),
-                |saved| saved.is_live,
-                |saved, parts| {
-                    let (key, expires_ms) = ((saved.db, saved.key), saved.expires.map(u64::from));
-                    parts
-                        .encode(saved, Format::default(), self.now_ms, |value| {
-                            if value.is_disputed() {
-                                warn_of_disputed(saved.key);
-                            }
-                            file.key(key, expires_ms, value)
-                        })
-                        .map(drop)
-                },
-            )?;
-            libraries.extend(code.libraries);
-        }
-        libraries.values().try_for_each(|code| file.library(code))?;
-        file.finish()?;
-        out.flush()?;
-        Ok(out.into_parts().0)
+        let scratch = scratch::directory_in(&scratch::usual_place())?;
+        let file = tempfile::tempfile_in(scratch.path())?;
+        let Job { directory, data, timeout, now_ms, .. } = self;
+        RdbJob { directory, data, scratch: scratch.path(), timeout: *timeout, now_ms: *now_ms }
+            .write(&file)?;
+        Ok(file)
     }
 
     fn send_file(&self, mut file: File) -> Result<(), Error> {
@@ -173,9 +149,4 @@ impl Job {
         self.directory.shard(self.shard).calls.wake();
         Ok(())
     }
-}
-
-/// Names a stream that no form makes readable for all servers. SYNC does not say which of them will load the file.
-fn warn_of_disputed(key: &[u8]) {
-    tracing::warn!(key = %key.escape_ascii(), "Redis 8.8 and Valkey 9.1 misread this stream in the file of a SYNC: use `ringraft export --for` for them");
 }

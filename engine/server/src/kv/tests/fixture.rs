@@ -147,7 +147,8 @@ impl FakeCluster {
         let watched = self.session.watch().map(|watch| watch.slots.to_vec()).unwrap_or_default();
         let plan = plan(&mut self.session, args, &self.view, &mut out);
         match self.in_transaction(plan, &watched, &mut out) {
-            Plan::Done | Plan::ResetStatistics | Plan::CheckpointAll | Plan::Sync | Plan::Cut => {}
+            Plan::Done | Plan::ResetStatistics => {}
+            Plan::CheckpointAll | Plan::Save(_) | Plan::Sync | Plan::Cut => {}
             Plan::Files(_) => reply::bulk(&mut out, b"files"),
             Plan::Close => self.closed = true,
             Plan::One(request) => {

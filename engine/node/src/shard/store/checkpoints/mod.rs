@@ -389,6 +389,7 @@ impl<D: Disk> Checkpoints<D> {
         }
         let was_full = self.space.verdict >= DiskSpace::Low;
         self.space.judge(turn.now, free_bytes, needs);
+        turn.directory.shard(turn.shard).plenty_bytes.store(self.space.plenty_bytes, Relaxed);
         log.set_free_bytes(free_bytes);
         log.set_disk_space(self.space.verdict);
         match (was_full, self.space.verdict >= DiskSpace::Low) {
