@@ -200,3 +200,25 @@ fn confirmed_scripts_take_no_room_from_loaded_ones() {
     assert_eq!(Vec::from_iter((0..9).map(confirm)), Vec::from_iter((0..9).map(|number| number < 4)));
     assert_eq!(lines(client, &format!("SCRIPT LOAD {}", text(8))).error_code(), None);
 }
+
+#[test]
+fn the_lines_of_a_script_are_logged_escaped_and_within_bounds() {
+    let cluster = steps::one_node(1);
+    let client = &mut connect(cluster.address(1));
+    let mut eval = |script: &str| call(client, &[b"EVAL", script.as_bytes(), b"0"]);
+    eval(r"redis.log(redis.LOG_NOTICE, 'order', 7, {}, 'a\nERROR forged \27[0m')");
+    eval("redis.log(redis.LOG_WARNING, string.rep('z', 5000))");
+    eval("for n = 1, 200 do redis.log(redis.LOG_DEBUG, 'hidden') end");
+    let began = Instant::now();
+    eval("for n = 1, 500 do redis.log(redis.LOG_WARNING, 'flood') end");
+    let lines_max = 101 + usize::try_from(began.elapsed().as_millis() / 100).expect("a short time");
+    let has_last = || {
+        eval("redis.log(redis.LOG_WARNING, 'last')");
+        cluster.log(1).contains(r#""last""#)
+    };
+    assert!(poll::until(Instant::now() + steps::PATIENCE, has_last));
+    let log = cluster.log(1);
+    assert!(log.contains(r#""order 7 a\nERROR forged \x1b[0m""#), "{log}");
+    assert!(log.contains(&format!("\"{}...\"", "z".repeat(1024))) && !log.contains("hidden"), "{log}");
+    assert!((98..=lines_max).contains(&log.matches("flood").count()), "{log}");
+}

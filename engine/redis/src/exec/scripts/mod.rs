@@ -9,6 +9,7 @@ mod functions;
 mod hook;
 mod json;
 pub(crate) mod libraries;
+mod logging;
 mod machine;
 mod msgpack;
 mod numbers;
@@ -411,6 +412,7 @@ fn helpers(lua: &Lua, shared: &Rc<Shared>) -> mlua::Result<Table> {
             Ok(Vec::new().into())
         })?,
     )?;
+    table.set("log", fallible(lua, |_, args| logging::log(&args))?)?;
     accept(lua, &table)?;
     Ok(table)
 }
@@ -430,19 +432,6 @@ fn accept(lua: &Lua, table: &Table) -> mlua::Result<()> {
                 return Err(
                     "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.".into()
                 );
-            }
-            Ok(Vec::new().into())
-        })?,
-    )?;
-    table.set(
-        "log",
-        fallible(lua, |_, args: Variadic<Value>| {
-            if args.len() < 2 {
-                return Err("redis.log() requires two arguments or more.".into());
-            }
-            let level = number_at(&args, 0).map_err(|_| "First argument must be a number (log level).")?;
-            if !(0.0..=3.0).contains(&level) {
-                return Err("Invalid debug level.".into());
             }
             Ok(Vec::new().into())
         })?,
