@@ -232,6 +232,39 @@ pub fn deletions_outgrow_the_last_room(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// The disks of a quorum fill up at any moment of a split. FLUSHALL is taken, and the split ends: by a
+/// cancellation on the full disks, or by itself once there is room.
+pub fn a_split_meets_full_disks(mut random: Rng, trace: Trace) {
+    let by_files = random.bool();
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.links.lost_per_mille, profile.segment_bytes) = (0, SEGMENT_BYTES);
+        (profile.spanning_clients, profile.regroups, profile.extracts_all) = (1, true, by_files);
+        profile.shards = random.u16(1..=2);
+    });
+    script.until_done(0, "HDEL h f");
+    let keys = fill(&mut script, 0, 100);
+    script.pass(1_000_000);
+    super::moving_scripts::begin(&mut script, "SPLIT 8000");
+    script.pass(random.u64(..200_000));
+    let (first, count) = (random.usize(..3), random.usize(2..=3));
+    let full =
+        Vec::from_iter((first..first + count).flat_map(|at| script.world.machines[at % 3].disks.clone()));
+    full.iter().for_each(|disk| disk.set_capacity(Some(disk.used_bytes())));
+    script.pass(random.u64(1_000_000..15_000_000));
+    if script.world.table_unrest().is_some() && random.bool() {
+        script.until_done(0, "RINGRAFT GROUP CANCEL 1");
+        super::moving_scripts::await_rest(&mut script);
+        claim_keys(&mut script, keys);
+    }
+    remove(&mut script, 3, "FLUSHALL");
+    claim_keys(&mut script, 0);
+    full.iter().for_each(|disk| disk.set_capacity(None));
+    super::moving_scripts::await_rest(&mut script);
+    script.put(0, "after", "yes");
+    claim_keys(&mut script, 1);
+    script.end();
+}
+
 /// Repeats a removal until it is taken. A failure lists the files that hold the room.
 fn remove(script: &mut Script, nodes: usize, line: &str) {
     for _ in 0..30 {

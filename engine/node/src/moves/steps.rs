@@ -138,6 +138,16 @@ impl<'a> Move<'a> {
     }
 }
 
+/// Whether a step adds no data, so that a full disk takes it. Those that cancel a move are such steps.
+pub fn only_removes(step: &Step<'_>) -> bool {
+    let StepAction::Move { bytes, .. } = step.action else { return step.only_removes() };
+    match Move::decode(bytes).filter(|_| !runtime::mutant!("moving.cancel_needs_room")) {
+        Some(Move::Take { slots, .. }) => slots.is_empty(),
+        Some(Move::GiveKeys { keys, .. } | Move::TakeKeys { keys, .. }) => keys.is_empty(),
+        _ => false,
+    }
+}
+
 /// What an export has left to send. Its byte stands in the answer, between the yes and the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {

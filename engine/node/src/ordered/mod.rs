@@ -345,7 +345,7 @@ impl<M: Machine> App for Ordered<M> {
 
     fn prepare(&self, command: &[u8], intake: Intake) -> Verdict {
         if let Some(step) = step_in::<M>(command) {
-            return Verdict::plain(intake, || step.is_write(), || step.only_removes());
+            return Verdict::plain(intake, || step.is_write(), || crate::moves::steps::only_removes(&step));
         }
         let is_own = runtime::mutant!("machine.checked_as_own_version");
         let check =

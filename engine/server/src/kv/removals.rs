@@ -21,7 +21,7 @@ pub(super) fn command_fits(room: RoomFor, command: &Command<'_>) -> bool {
 
 /// Whether a full disk with `room` takes a step. The steps that end a transaction always fit, since FLUSHALL waits for its locks.
 pub(super) fn step_fits(room: RoomFor, step: &Step<'_>) -> bool {
-    step.only_removes()
+    node::moves::steps::only_removes(step)
         && match (room, &step.action) {
             (RoomFor::Clearing, StepAction::Prepare { body, .. }) => {
                 Claim::take(&mut Pack(body)).is_some_and(|claim| claim.is_whole)
