@@ -75,8 +75,8 @@ pub use front::clients::{ClientFilter, ClientsAsk, line as client_line};
 pub use front::fast_path::FastPath;
 pub use front::gather::{Gather, Worded};
 pub use front::plan::{
-    Ask, Asked, CALLS, Plan, Request, SaveReply, Way, container, is_about_node, is_paused, plan, refuse,
-    refuse_bytes, syntax_error,
+    Ask, Asked, CALLS, Plan, Request, SaveReply, Way, container, is_about_node, is_paused, may_grow, plan,
+    refuse, refuse_bytes, syntax_error,
 };
 pub use front::session::{Login, Session};
 pub use front::setup::{Setup, SetupChange, USERS_BYTES_MAX};

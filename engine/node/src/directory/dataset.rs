@@ -2,6 +2,9 @@
 //!
 //! A node learns at different times that one group has taken slots, and that another has given them. Meanwhile its groups have more
 //! slots than there are, and the bytes that have come with slots do not count.
+//!
+//! A group whose size the node has not learnt since its start counts with no slots. So the sum is *complete* exactly
+//! if its groups have all slots once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,14 +67,36 @@ impl DatasetFacts {
     }
 }
 
-/// The bytes of all shards, and whether some slots count twice.
-pub(super) fn total<'f>(shards: impl Iterator<Item = &'f DatasetFacts>) -> (u64, bool) {
-    let (mut bytes, mut slots, mut taken_bytes) = (0, 0, 0_u64);
+/// The size of all keys, as a node knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatasetSize {
+    /// The best figure.
+    pub bytes: u64,
+    /// The slots that it covers. More than all: some count twice.
+    slots: u64,
+}
+
+impl DatasetSize {
+    /// Whether it has the keys of each slot once.
+    pub fn is_complete(self) -> bool {
+        self.slots == u64::from(SLOT_COUNT) || runtime::mutant!("limit.trusts_any_sum")
+    }
+
+    pub(crate) fn has_doubled_slots(self) -> bool {
+        self.slots > SLOT_COUNT.into() && !runtime::mutant!("moving.weighed_twice")
+    }
+}
+
+/// The sum over all shards.
+pub(super) fn total<'f>(shards: impl Iterator<Item = &'f DatasetFacts>) -> DatasetSize {
+    let (mut sum, mut taken_bytes) = (DatasetSize { bytes: 0, slots: 0 }, 0_u64);
     for shard in shards {
         let size = shard.size.load(Ordering::Acquire);
-        (bytes, slots) = (bytes + (size >> 16), slots + (size & 0xffff));
+        sum = DatasetSize { bytes: sum.bytes + (size >> 16), slots: sum.slots + (size & 0xffff) };
         taken_bytes = taken_bytes.saturating_add(shard.taken_bytes.load(Ordering::Relaxed));
     }
-    let is_doubled = slots > SLOT_COUNT.into() && !runtime::mutant!("moving.weighed_twice");
-    (if is_doubled { u64::saturating_sub(bytes, taken_bytes) } else { bytes }, is_doubled)
+    DatasetSize {
+        bytes: sum.bytes.saturating_sub(if sum.has_doubled_slots() { taken_bytes } else { 0 }),
+        ..sum
+    }
 }

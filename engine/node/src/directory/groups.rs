@@ -278,6 +278,12 @@ impl GroupTable {
         self.current.load(Ordering::Relaxed) + usize::from(is_excused) >= self.count() as usize
     }
 
+    /// How this node's replica of `group` keeps up.
+    #[inline]
+    pub(crate) fn pace(&self, group: GroupId) -> Pace {
+        self.line(group).map_or(Pace::Behind, |line| line.lag.pace())
+    }
+
     /// Whether this node's replica of `group` lacks data, or has stopped applying it.
     pub(crate) fn is_behind(&self, group: GroupId) -> bool {
         self.line(group)

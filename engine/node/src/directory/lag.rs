@@ -22,7 +22,7 @@ const ELECTION_WITHIN: Duration = Duration::from_secs(2);
 
 /// How a replica keeps up with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Pace {
+pub(crate) enum Pace {
     /// It has not caught up since its start, or since it fell behind. Its node is not ready.
     Behind,
     /// It had caught up, and is late with its goal or has just lost its leader. Its node is ready, but no other node may stop on

@@ -38,6 +38,7 @@ use crate::metrics::ShardMetrics;
 pub use alone::Contact;
 use extraction::Extraction;
 use groups::GroupTable;
+pub(crate) use lag::Pace;
 pub use lapses::Lapse;
 pub use machine::MachineFacts;
 pub use nodes::NodeFacts;

@@ -137,12 +137,7 @@ impl ShardTable {
     }
 
     /// The size of the keys of all groups, for a limit on it.
-    pub fn dataset_bytes(&self) -> u64 {
-        self.dataset().0
-    }
-
-    /// The same, and whether a slot move is known here only by half.
-    pub(crate) fn dataset(&self) -> (u64, bool) {
+    pub fn dataset(&self) -> dataset::DatasetSize {
         dataset::total(self.iter().map(|shard| &shard.dataset))
     }
 

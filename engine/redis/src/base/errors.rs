@@ -39,6 +39,9 @@ pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 /// Redis's words for a command that would take memory beyond `maxmemory`.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+/// The reply to a command that may add data, while a node cannot tell whether that fits.
+pub const UNKNOWN_SIZE: &str =
+    "CLUSTERDOWN 'maxmemory' is set, and this node cannot learn the size of all groups; nothing was changed";
 /// Redis's words for options that make no sense.
 pub const SYNTAX: &str = "ERR syntax error";
 

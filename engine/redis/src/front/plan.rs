@@ -10,7 +10,7 @@ use raft::GroupId;
 use snapshot::transfer::FilesAsk;
 
 use crate::base::dialect::Dialect;
-use crate::base::errors::OUT_OF_MEMORY;
+use crate::base::errors::{OUT_OF_MEMORY, UNKNOWN_SIZE};
 use crate::base::limits::{KEY_BYTES_MAX, LONG_STRINGS};
 use crate::base::slot::key_slot;
 use crate::entry::codec;
@@ -259,7 +259,7 @@ fn admit(
         return Err("ERR Command not allowed inside a transaction".into());
     }
     if is_out_of_memory && transaction::runs_any(session, row, |row| row.has(Flag::DenyOom)) {
-        return Err(OUT_OF_MEMORY.into());
+        return Err(if view.knows_dataset_size() { OUT_OF_MEMORY } else { UNKNOWN_SIZE }.into());
     }
     if session.only_listens() && !row.is(Mark::ForSubscribers) {
         return Err(format!(
@@ -330,6 +330,13 @@ pub fn is_about_node(session: &Session, args: &[&[u8]], view: &dyn ClusterView) 
             matches!(row.full_name, "exec" | "watch" | "cluster|countkeysinslot" | "cluster|getkeysinslot");
         is_harmless && !asks_group || row.has(Flag::NoAuth) || row.full_name == "ping"
     })
+}
+
+/// Whether `maxmemory` may refuse a request, or a command of the script that it runs.
+pub fn may_grow(session: &Session, args: &[&[u8]], view: &dyn ClusterView) -> bool {
+    let row = args.first().and_then(|name| table::find_in(view, name)).map(|row| row.called(args));
+    let may_grow = |row: &Row| row.has(Flag::DenyOom) || row.is_decided() && !row.has(Flag::ReadOnly);
+    row.is_some_and(|row| transaction::runs_any(session, row, may_grow))
 }
 
 /// A command that consists of subcommands only.

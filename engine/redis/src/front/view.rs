@@ -128,6 +128,10 @@ pub trait ClusterView {
     fn is_out_of_memory(&self) -> bool {
         false
     }
+    /// Whether this node knows the size of all keys. If not, it counts as out of memory under a limit.
+    fn knows_dataset_size(&self) -> bool {
+        true
+    }
     /// This node's slow commands, spikes and denials.
     fn journal(&self) -> MutexGuard<'_, Journal> {
         static OF_PROCESS: LazyLock<Mutex<Journal>> = LazyLock::new(Mutex::default);

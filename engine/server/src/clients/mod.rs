@@ -340,6 +340,7 @@ impl Clients {
         self.blocking.advance_all(&mut self.connections);
         self.migrations.advance_finished(&mut self.connections);
         self.pause.end_if_due(&mut self.connections);
+        self.pause.review_size(&mut self.connections, &mut self.view);
         self.close_slow_readers(actions);
         self.connections.reply_room.tick();
         let needs_login = self.directory.access.needs_login();

@@ -38,6 +38,9 @@ pub(super) const SINGLE_SEAT: u8 = 0;
 const SHARED_CLIENTS: Feature =
     Feature { what: "a command about another node's connections", needs: Level(3) };
 
+/// The longest wait for the size of all keys while every group has a leader. A replay of the log takes less.
+const SIZE_WAIT_MAX: Duration = Duration::from_secs(30);
+
 /// What the planner asks about the cluster.
 pub(super) struct View {
     directory: Arc<Directory>,
@@ -58,6 +61,8 @@ pub(super) struct View {
     /// The users and settings that are in force on this shard.
     setup: Arc<Setup>,
     is_out_of_memory: bool,
+    /// Since when `maxmemory` may refuse commands, and the node's sum of the keys' sizes is not complete.
+    lacks_size_since: Option<Time>,
     options: Arc<Options>,
     /// As of the last [`View::refresh`].
     service: Service,
@@ -87,6 +92,7 @@ impl View {
             scripts: RefCell::new(scripts),
             shared,
             is_out_of_memory: false,
+            lacks_size_since: None,
             options: Arc::clone(&settings.options),
             service: Service::default(),
         }
@@ -96,14 +102,40 @@ impl View {
         self.setup = setup_of(valid);
     }
 
+    /// Takes the time, and compares the size of all keys with `maxmemory`.
+    #[inline]
+    pub(super) fn review_size(&mut self, now: Time) {
+        self.now = now;
+        let settings = &self.setup.settings;
+        if settings.dataset_bytes_max == 0 {
+            (self.is_out_of_memory, self.lacks_size_since) = (false, None);
+            return;
+        }
+        let size = self.directory.shards.dataset();
+        let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
+        let refuses = settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire());
+        let lacks_size = refuses && !size.is_complete();
+        self.lacks_size_since = lacks_size.then(|| self.lacks_size_since.unwrap_or(now));
+        self.is_out_of_memory =
+            lacks_size || refuses && size.bytes.max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max;
+    }
+
+    /// Whether the commands that may add data wait until this node knows the size of all keys. They are refused
+    /// instead while a group is down.
+    #[inline]
+    pub(super) fn awaits_size(&self) -> bool {
+        let now = self.now;
+        self.lacks_size_since.is_some_and(|since| {
+            !self.service.is_draining
+                && now < since + SIZE_WAIT_MAX
+                && !self.ranges.all().any(|group| self.directory.is_down(now, group))
+        })
+    }
+
     /// Brings the node table up to date; called before a turn's commands are planned.
     pub(super) fn refresh(&mut self, now: Time, service: Service) {
-        (self.now, self.service) = (now, service);
-        let settings = &self.setup.settings;
-        let some_expire = || self.directory.shards.iter().any(|shard| shard.metrics.expiring_keys.get() > 0);
-        self.is_out_of_memory = settings.dataset_bytes_max > 0
-            && settings.policy.is_none_or(|policy| policy.is_volatile && !some_expire())
-            && self.directory.shards.dataset_bytes().max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max;
+        self.service = service;
+        self.review_size(now);
         let epoch = self.directory.epoch();
         if epoch != self.seen_epoch {
             self.seen_epoch = epoch;
@@ -252,6 +284,10 @@ impl ClusterView for View {
 
     fn is_out_of_memory(&self) -> bool {
         self.is_out_of_memory
+    }
+
+    fn knows_dataset_size(&self) -> bool {
+        self.lacks_size_since.is_none()
     }
 
     fn journal(&self) -> MutexGuard<'_, Journal> {

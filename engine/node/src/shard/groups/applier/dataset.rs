@@ -70,7 +70,7 @@ impl<D: Disk> Applier<'_, D> {
     /// Updates the sums and offers eviction to all replicas, also to those that apply nothing.
     pub(crate) fn evict_if_due(&mut self) {
         self.follow_datasets();
-        self.groups.dataset.review(self.turn.directory.shards.dataset().1);
+        self.groups.dataset.review(self.turn.directory.shards.dataset().has_doubled_slots());
         self.offer_eviction(self.groups.numbers());
     }
 
