@@ -222,8 +222,7 @@ impl Pair<'_> {
                 last.clone_from(bytes);
             }
             let both = format!("{}, and Redis has {}", brief(&reply), brief(&expected));
-            let is_estimate = self.may_refuse && words[0] == b"DBSIZE" && is_near(&reply, &expected);
-            if !is_estimate && !is_alike(mark, reply, expected) {
+            if !is_alike(mark, reply, expected) {
                 self.fail(format!("{command} at node {node} in RESP{}: {both}", 2 + number % 2));
             }
         }
@@ -234,11 +233,6 @@ impl Pair<'_> {
         println!("FAILED: {words}");
         self.failures.push(words);
     }
-}
-
-/// Whether a number of keys is as near as the manual promises of keys that do not fit into memory: within a hundredth.
-fn is_near(ours: &Value, theirs: &Value) -> bool {
-    matches!((ours, theirs), (Value::Integer(ours), Value::Integer(theirs)) if (ours - theirs).abs() <= theirs / 100)
 }
 
 /// How many entries XREAD has given of its one stream.

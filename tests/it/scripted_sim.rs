@@ -9,10 +9,11 @@ use ringraft_tests::node_sim::library::{
 use ringraft_tests::node_sim::run;
 use ringraft_tests::node_sim::script::Script;
 use ringraft_tests::node_sim::{
-    balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, deadline_scripts,
-    extract_scripts, failover_scripts, grey_scripts, group_state_scripts, limit_scripts, listener_scripts,
-    message_scripts, moving_scripts, placing_scripts, race_scripts, read_scripts, redis_scripts, scripts,
-    spanning_scripts, stage_scripts, storage_scripts, transfer_scripts, wrong_disk_scripts,
+    balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, counting_scripts,
+    deadline_scripts, extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts,
+    limit_scripts, listener_scripts, message_scripts, moving_scripts, placing_scripts, race_scripts,
+    read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts, transfer_scripts,
+    wrong_disk_scripts,
 };
 use testkit::needs::{script_seeds, size};
 
@@ -1307,6 +1308,41 @@ fn a_weighed_transaction_holds_up_no_group() {
 #[test]
 fn a_pause_of_the_writes_shortens_the_next_start() {
     on_many_seeds(compaction_scripts::a_pause_of_the_writes_shortens_the_next_start);
+}
+
+#[test]
+fn cold_keys_are_counted_exactly() {
+    on_many_seeds(counting_scripts::cold_keys_are_counted_exactly);
+}
+
+#[test]
+fn a_long_count_holds_up_only_its_connection() {
+    on_many_seeds(counting_scripts::a_long_count_holds_up_only_its_connection);
+}
+
+#[test]
+fn keys_that_share_a_deadline_expire() {
+    on_many_seeds(counting_scripts::keys_that_share_a_deadline_expire);
+}
+
+#[test]
+fn maxmemory_holds_at_a_node_that_lacks_data() {
+    on_many_seeds(counting_scripts::maxmemory_holds_at_a_node_that_lacks_data);
+}
+
+#[test]
+fn maxmemory_holds_while_slots_move() {
+    on_many_seeds(counting_scripts::maxmemory_holds_while_slots_move);
+}
+
+#[test]
+fn writers_wait_for_cold_evictions() {
+    on_many_seeds(counting_scripts::writers_wait_for_cold_evictions);
+}
+
+#[test]
+fn a_split_meets_full_disks() {
+    on_many_seeds(full_disks::a_split_meets_full_disks);
 }
 
 #[test]

@@ -67,14 +67,9 @@ fn check(cluster: &Cluster, version: impl Fn(usize) -> Option<u8>) {
     assert_counts(&mut client, keys);
 }
 
-/// DBSIZE may be an estimate first.
 pub fn assert_counts(client: &mut Client, keys: usize) {
-    let (expected, mut counted) = (Value::Integer(i64::try_from(keys).expect("few")), Value::Null);
-    poll::until(Instant::now() + PATIENCE, || {
-        counted = client.call(&[b"DBSIZE"]).expect("an answer");
-        counted == expected
-    });
-    assert_eq!(counted, expected);
+    let expected = Value::Integer(i64::try_from(keys).expect("few"));
+    assert_eq!(client.call(&[b"DBSIZE"]).expect("an answer"), expected);
 }
 
 fn snapshot_files(cluster: &Cluster) -> Vec<PathBuf> {

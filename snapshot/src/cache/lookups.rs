@@ -192,6 +192,29 @@ impl Lookups {
         result
     }
 
+    /// Runs a part of the look under way, in which a walk that misses wants at least `ahead_blocks`.
+    pub(crate) fn reading_ahead<R>(&self, ahead_blocks: usize, look: impl FnOnce() -> R) -> R {
+        let before = self.0.ahead_blocks.replace(self.0.ahead_blocks.get().map(|_| ahead_blocks));
+        let result = look();
+        self.0.ahead_blocks.set(before);
+        result
+    }
+
+    /// Voids the look under way as a miss does, so that it is repeated. False: it cannot be repeated.
+    pub(crate) fn postpone(&self) -> bool {
+        let is_repeatable = self.0.ahead_blocks.get().is_some();
+        if is_repeatable {
+            self.count_miss();
+        }
+        is_repeatable
+    }
+
+    fn count_miss(&self) {
+        self.0.misses.update(|misses| misses + 1);
+        self.0.misses_total.update(|misses| misses + 1);
+        IS_VOID.set(self.0.drops_panics.get());
+    }
+
     /// Runs `look` as a [probe](Self::probe), only to want the blocks that it misses.
     pub fn look_ahead<R>(&self, ahead_blocks: usize, look: impl FnOnce() -> Option<R>) {
         self.0.is_looking_ahead.set(true);
@@ -354,9 +377,7 @@ impl Lookups {
             Miss::NotResident(open, block) => (open, block),
         };
         runtime::mark!("cache.missed");
-        self.0.misses.update(|misses| misses + 1);
-        self.0.misses_total.update(|misses| misses + 1);
-        IS_VOID.set(self.0.drops_panics.get());
+        self.count_miss();
         let Inner { wanted, wanted_bytes, missed_bytes, .. } = &*self.0;
         while wanted_bytes.get() < ROUND_BYTES_MAX {
             // No place: the index itself is missing.

@@ -11,7 +11,7 @@ use raft::Index;
 use super::item::{Item, Parts, ValueMut};
 use super::memtable::{Memtable, Partitioning, Sought, Spot, Spots};
 use super::rows::Rows;
-use super::saved::Saved;
+use super::saved::{BACKGROUND_BLOCKS, Saved};
 use super::sealed::{self, Sealed, SealedTables};
 use super::segment::Segment;
 use super::walk::Way;
@@ -429,6 +429,24 @@ impl Store {
             Some(files) => files.lookups.waiting(look),
             None => look(),
         }
+    }
+
+    /// Runs a long walk within the look under way. It reads as far ahead as background work does.
+    pub fn reading_ahead<R>(&self, walk: impl FnOnce() -> R) -> R {
+        match &self.rows.files {
+            Some(files) => files.lookups.reading_ahead(BACKGROUND_BLOCKS, walk),
+            None => walk(),
+        }
+    }
+
+    /// Has the engine drop the result of the look under way, and ask again. False: it would not ask again.
+    pub fn postpone_look(&self) -> bool {
+        self.rows.files.as_ref().is_some_and(|files| files.lookups.postpone())
+    }
+
+    /// The value that a [`put`](Self::put) has just replaced unseen. It waits for the disk.
+    pub fn replaced(&self, key: &[u8]) -> Option<&[u8]> {
+        self.waiting(|| self.rows.get(&Sought::new(&self.hashes, key))).ok().flatten()
     }
 
     /// Whether the engine drops the result of the reads under way, and asks again.

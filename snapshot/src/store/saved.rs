@@ -23,7 +23,7 @@ use crate::format::tombstones::Span;
 use crate::machine::frozen::CheckEntry;
 
 /// Background work has so many blocks loaded at a time: some milliseconds of reading.
-const BACKGROUND_BLOCKS: usize = 256;
+pub(super) const BACKGROUND_BLOCKS: usize = 256;
 
 /// A lookup asks the filters of this many runs together: about the reads that a processor has in flight.
 const RUNS_AT_ONCE: usize = 8;

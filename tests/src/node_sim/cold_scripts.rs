@@ -451,6 +451,10 @@ pub fn passing_reads_starve_no_request(mut random: Rng, trace: Trace) {
 /// The keys exceed `maxmemory` and the cache. The first write after a start is refused, and a delete makes room.
 pub fn maxmemory_holds_after_a_start(mut random: Rng, trace: Trace) {
     let (mut script, nodes, _) = with_cold_keys(&mut random, trace);
+    // Without a limit no count begins, so the size must come from the checkpoint.
+    script.restart(0);
+    script.until_done(0, "EXISTS absent");
+    script.wait("the size of the keys", |script| dataset_bytes(script, 0) > 100_000);
     script.until_done(0, "CONFIG SET maxmemory 100k");
     script.pass(2000 * MS);
     (0..nodes).for_each(|machine| script.save(machine));

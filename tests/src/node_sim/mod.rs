@@ -19,6 +19,7 @@ pub mod clock_scripts;
 pub mod cold_scripts;
 pub mod compaction_scripts;
 pub mod connection_scripts;
+pub mod counting_scripts;
 pub mod deadline_scripts;
 mod disks;
 mod embedder;

@@ -10,10 +10,10 @@ use super::library::{cold_keys, growing, locks, map_transactions, sharing, updat
 use super::run::{MOVING_FROM, SPANNING_FROM, TYPED_FROM};
 use super::{
     balancing_scripts, bundle_scripts, clock_scripts, cold_scripts, compaction_scripts, connection_scripts,
-    deadline_scripts, extract_scripts, failover_scripts, full_disks, grey_scripts, group_state_scripts,
-    limit_scripts, listener_scripts, long_work, message_scripts, moving_scripts, placing_scripts,
-    race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts, storage_scripts,
-    transfer_scripts, wrong_disk_scripts,
+    counting_scripts, deadline_scripts, extract_scripts, failover_scripts, full_disks, grey_scripts,
+    group_state_scripts, limit_scripts, listener_scripts, long_work, message_scripts, moving_scripts,
+    placing_scripts, race_scripts, read_scripts, redis_scripts, scripts, spanning_scripts, stage_scripts,
+    storage_scripts, transfer_scripts, wrong_disk_scripts,
 };
 use crate::core_sim::trace::Trace;
 
@@ -117,6 +117,13 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("read.passing_resets_attempts", "a request that exceeds the cache never ends beside other reads"),
     ("kv.sizes_not_saved", "after a start a write passes maxmemory"),
+    ("count.answers_estimate", "DBSIZE answers with an estimate"),
+    ("count.holds_up_group", "a request that counts keys holds up its group, or times out"),
+    ("count.writes_stay_blind", "writes spoil the count that a request waits for"),
+    ("expiry.strays_stay", "a key that has lost its item in the index of deadlines is never removed"),
+    ("limit.trusts_any_sum", "a node that lacks data takes writes beyond maxmemory"),
+    ("removals.cold_ones_are_outrun", "writers go on while evictions wait for the disk"),
+    ("moving.cancel_needs_room", "a split cannot be cancelled on full disks"),
     ("expiry.holds_up_group", "a time entry waits for the blocks of its keys, and all requests wait for it"),
     ("expiry.yields_to_requests", "cold keys do not expire while requests keep coming"),
     (
@@ -549,6 +556,13 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("removals.blocks_are_not_loaded", cold_scripts::cold_keys_are_evicted),
     ("read.passing_resets_attempts", cold_scripts::passing_reads_starve_no_request),
     ("kv.sizes_not_saved", cold_scripts::maxmemory_holds_after_a_start),
+    ("count.answers_estimate", counting_scripts::cold_keys_are_counted_exactly),
+    ("count.holds_up_group", counting_scripts::a_long_count_holds_up_only_its_connection),
+    ("count.writes_stay_blind", counting_scripts::a_long_count_holds_up_only_its_connection),
+    ("expiry.strays_stay", counting_scripts::keys_that_share_a_deadline_expire),
+    ("limit.trusts_any_sum", counting_scripts::maxmemory_holds_at_a_node_that_lacks_data),
+    ("removals.cold_ones_are_outrun", counting_scripts::writers_wait_for_cold_evictions),
+    ("moving.cancel_needs_room", full_disks::a_split_meets_full_disks),
     ("locks.cold_step_holds_all", cold_scripts::a_cold_transaction_holds_up_no_group),
     ("task.kill_outlives_its_script", spanning_scripts::a_kill_between_two_scripts_ends_neither),
     ("decide.foreign_outlives_kill", spanning_scripts::a_kill_outlasts_the_attempts_of_its_script),

@@ -417,12 +417,23 @@ impl Script {
 
     /// A node that left comes back with an empty disk: done when it has a vote.
     pub fn add(&mut self, machine: usize) {
+        self.begin_adding(machine);
+        self.await_vote(machine);
+    }
+
+    /// Starts such a node and has it added, without waiting for that.
+    pub fn begin_adding(&mut self, machine: usize) {
         let node = self.world.machines[machine].node;
         self.world.order([
             Errand::ReplaceDisk(machine),
             Errand::Start(machine),
             Errand::Add { node, machine },
         ]);
+    }
+
+    /// Waits until the node that is being added has a vote.
+    pub fn await_vote(&mut self, machine: usize) {
+        let node = self.world.machines[machine].node;
         self.wait(&format!("machine {machine} to become a voter"), |script| {
             let own = script.world.machines[machine].running();
             let own = own.and_then(|own| own.raft(0, GROUP));

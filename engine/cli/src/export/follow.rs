@@ -201,14 +201,12 @@ impl Export<'_> {
         Ok(was_written || !large.is_empty())
     }
 
-    /// Adds the databases that have got keys. It asks in two ways, because a count may be an estimate.
+    /// Adds the databases that have got keys. DBSIZE would have the cluster count all of its keys.
     fn find_databases(&mut self) -> Result<(), Failure> {
         let unused: Vec<u8> = (0..DATABASES).filter(|db| !self.databases.contains(db)).collect();
-        let requests =
-            unused.iter().flat_map(|db| [in_database(*db, &[b"DBSIZE"]), in_database(*db, &[b"RANDOMKEY"])]);
+        let requests = unused.iter().map(|db| in_database(*db, &[b"RANDOMKEY"]));
         self.cluster.ask_all(requests, |at, reply| {
-            self.databases
-                .extend(matches!(reply, Reply::Integer(1..) | Reply::Bulk(_)).then_some(unused[at / 2]));
+            self.databases.extend(matches!(reply, Reply::Bulk(_)).then_some(unused[at]));
             !matches!(reply, Reply::Error(_))
         })
     }

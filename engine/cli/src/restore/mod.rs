@@ -52,7 +52,9 @@ const SPLIT_BYTES_MIN: u64 = 1 << 20;
 const TARGET_WAIT: Duration = Duration::from_secs(30);
 /// How long a wrong key count is retried, as the sum over all ports is wrong while a leader changes.
 const COUNT_WAIT: Duration = Duration::from_secs(10);
-/// The lowest counting speed of a target with more keys than memory, which gives an estimate until it has counted.
+/// A target with more keys than memory reads all of their names before it answers DBSIZE.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The lowest counting speed of such a target of release 0.4.0, which gives an estimate until it has counted.
 const COUNTED_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The interval between two counts. A node takes more frequent requests for load, and then counts slowly.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -380,6 +382,7 @@ fn count_by(target: SocketAddr) -> Result<u64, ClientError> {
 }
 
 fn database_size(client: &mut Client) -> Result<u64, ClientError> {
+    client.be_patient(COUNT_TIMEOUT)?;
     client.ask(&[b"DBSIZE"], |reply| match reply {
         Reply::Integer(keys) => u64::try_from(keys).map_err(|_| format!("{keys} keys")),
         other => Err(format!("a number was expected, not {other:?}")),

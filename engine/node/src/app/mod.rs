@@ -534,6 +534,9 @@ pub struct Status {
     pub dataset: Dataset,
     /// Its own background work. Even due work yields to a flush when the memtables are full.
     pub maintenance: Maintenance,
+    /// The slices of long work so far that requests have waited for, and whose results outlast a missed block.
+    /// While it grows, a request that misses blocks neither starves nor times out.
+    pub awaited_slices: u64,
     /// Whether it has [locks](App::locks). `None`: it never will.
     pub has_locks: Option<bool>,
 }
@@ -548,6 +551,8 @@ pub enum Removals {
     Urgent,
     /// Writers have got ahead of them, and are slowed until they have caught up.
     Behind,
+    /// They wait for the disk, and slowed writers would still outrun them. No write is taken.
+    Blocking,
 }
 
 impl Status {
@@ -570,6 +575,7 @@ impl Status {
             is_weighed: false,
         },
         maintenance: Maintenance::Done,
+        awaited_slices: 0,
         has_locks: None,
     };
 }

@@ -3,8 +3,8 @@
 //! A node learns at different times that one group has taken slots, and that another has given them. Meanwhile its groups have more
 //! slots than there are, and the bytes that have come with slots do not count.
 //!
-//! A group whose size the node has not learnt since its start counts with no slots. So the sum is *complete* exactly
-//! if its groups have all slots once.
+//! A group whose size the node has not learnt since its start counts with no slots. So the sum is *complete*
+//! exactly if its groups have all slots once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -26,9 +26,10 @@ pub(super) const ROWS: &[Row] = &[
         .flags("readonly fast")
         .hints("@keyspace", "request_policy:all_shards response_policy:agg_sum")
         .about("server", "1.0.0", "How many keys there are")
-        .work(51, Light, |job| {
+        .work(51, Unknown, |job| {
             let db = job.db;
             let (keys, out) = job.read()?;
+            keys.count_keys();
             count(out, keys.len(db));
             Ok(())
         })

@@ -496,6 +496,10 @@ pub trait Keyspace: Parts {
     /// The slots whose keys stand here.
     fn slots(&self) -> Range<u16>;
 
+    /// Makes [`len`](Self::len) and [`slot_len`](Self::slot_len) exact, which may be long work. Without it
+    /// they may be estimates.
+    fn count_keys(&self) {}
+
     /// How many keys of database 0 a slot has.
     fn slot_len(&self, slot: u16) -> usize;
 

@@ -97,6 +97,14 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Whether it asks for a number of keys. A script may do so too, which only its run tells.
+    #[doc(hidden)]
+    pub fn counts_keys(&self) -> bool {
+        let mut counts = matches!(self, Command::DbSize | Command::SlotLen { .. });
+        self.for_each_call(|call| counts |= call.is_named("dbsize"));
+        counts
+    }
+
     /// Names each of its calls. The forms of release 0.1 have none.
     #[doc(hidden)]
     pub fn for_each_call(&self, mut name: impl FnMut(&Call<'a>)) {

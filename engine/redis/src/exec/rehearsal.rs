@@ -607,6 +607,10 @@ impl Keyspace for Rehearsal<'_> {
         self.base.slots()
     }
 
+    fn count_keys(&self) {
+        self.base.count_keys();
+    }
+
     fn slot_len(&self, slot: u16) -> usize {
         if self.databases[0].base == Some(0) { self.base.slot_len(slot) } else { 0 }
     }

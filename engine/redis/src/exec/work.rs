@@ -450,8 +450,14 @@ pub fn read<K: Keyspace>(keys: &K, command: &Command<'_>, out: &mut Vec<u8>) -> 
         }
         Command::Keys { pattern } => walks::keys(keys, 0, pattern, out),
         Command::RandomKey { seed } => walks::random_key(keys, 0, seed, out),
-        Command::DbSize => count(out, keys.len(0)),
-        Command::SlotLen { slot } => count(out, keys.slot_len(slot)),
+        Command::DbSize => {
+            keys.count_keys();
+            count(out, keys.len(0));
+        }
+        Command::SlotLen { slot } => {
+            keys.count_keys();
+            count(out, keys.slot_len(slot));
+        }
         Command::SlotKeys { slot, count } => walks::slot_keys(keys, slot, count, out),
         Command::Answer { reply } => out.extend_from_slice(reply),
         Command::Watch { token, db, keys: ref some } => {

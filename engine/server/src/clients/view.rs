@@ -120,8 +120,8 @@ impl View {
             lacks_size || refuses && size.bytes.max(SMALLEST_KEY_BYTES) > settings.dataset_bytes_max;
     }
 
-    /// Whether the commands that may add data wait until this node knows the size of all keys. They are refused
-    /// instead while a group is down.
+    /// Whether the commands that may add data wait until this node knows the size of all keys. They are
+    /// refused instead while a group is down.
     #[inline]
     pub(super) fn awaits_size(&self) -> bool {
         let now = self.now;

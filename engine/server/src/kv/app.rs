@@ -38,6 +38,7 @@ use node::app::{
     Stored, Verdict,
 };
 use node::base::level::{BUNDLES, ESTIMATES, Level, SAVED_SIZES};
+use node::moves::Move;
 use node::transactions::{Guarded, Stale, ledger};
 
 /// This number of keys stays in the processor's caches, and is not fetched ahead.
@@ -167,6 +168,9 @@ impl App for Kv {
             }
             Ahead::Write(_, level, write) => self.probe(write, |write| self.look_at_written(write, level)),
             Ahead::Read(query) => match Step::decode(query).map(|step| step.action) {
+                Some(StepAction::Move { bytes, .. }) if Move::decode(bytes) == Some(Move::Look) => {
+                    self.count_before_step()
+                }
                 Some(StepAction::Lock { needs, .. }) => {
                     look_at_loans(self, needs, PROBE_UNITS_MAX, |query| self.probe_read(query))
                 }
@@ -251,6 +255,9 @@ impl App for Kv {
                 }
                 self.count_lookup();
             }
+            Ok(Command::DbSize | Command::SlotLen { .. }) if !in_task && !self.has_exact_counts() => {
+                return Ran::NeedsTask;
+            }
             Ok(command) => self.read_and_count(command, reply),
             Err(error) => match (Step::decode(query), Bundle::reading(query)) {
                 (Some(step), _) => self.answer_step(&step, reply),
@@ -308,6 +315,7 @@ impl App for Kv {
                 }
                 None => Maintenance::Done,
             },
+            awaited_slices: self.counting.awaited_slices.get(),
             has_locks: Some(self.has_neighbours()),
         }
     }
@@ -394,8 +402,10 @@ impl Stored for Kv {
             self.restore_sizes(sizes(bytes).unwrap_or(Sizes::UNKNOWN));
             let scripts = &self.databases.scripts;
             self.notices.extend((!scripts.is_unused()).then(|| Notice::Scripts(scripts.clone())));
+        } else {
+            self.doubt_counts();
         }
-        self.counting.is_estimate = true; // a checkpoint does not say whether its counts are exact
+        self.counting.is_estimate = true; // a checkpoint lacks the sizes of the slots
         Ok(tombstones)
     }
 }
@@ -418,6 +428,7 @@ impl Kv {
     pub(crate) fn retune(&mut self, tuning: Tuning) {
         self.eviction.tune(&tuning);
         self.tuning = tuning;
+        self.follow_ceiling();
     }
 
     /// Whether there are other groups, or have been.
@@ -457,8 +468,13 @@ impl Kv {
     #[inline]
     fn removals(&self, due_ms: u64) -> Removals {
         let evicts = due_ms == 0 && self.tuning.excess_bytes() > 0;
-        if evicts && self.is_far_above_limit() || self.is_expiry_behind() {
-            Removals::Behind
+        if self.is_far_above_limit() && (evicts || self.awaits_sample()) || self.is_expiry_behind() {
+            // A lock may keep the removals from their keys, and only a write ends it.
+            let blocks = self.has_cold_blocks()
+                && (self.has_outgrown_evictions() || self.is_expiry_far_behind())
+                && !Locks::is_any_held(self)
+                && !runtime::mutant!("removals.cold_ones_are_outrun");
+            if blocks { Removals::Blocking } else { Removals::Behind }
         } else if evicts {
             Removals::Urgent
         } else {
@@ -466,12 +482,12 @@ impl Kv {
         }
     }
 
-    /// When an entry is due for another reason than expired keys.
+    /// When an entry is due for another reason than the index of deadlines.
     fn due_ms_without_keys(&self) -> u64 {
         if self.due_eviction().is_some() || self.lacks_counters() {
             0
         } else {
-            self.lapse_ms().min(self.databases.first_field.ms)
+            self.lapse_ms().min(self.databases.first_field.ms).min(self.group.strays.due_ms())
         }
     }
 
@@ -492,7 +508,8 @@ impl Kv {
             Some(StepAction::Lock { needs: [_, ..], .. }) => &Command::Time { ms: unix_ms }.to_vec(),
             _ => request,
         };
-        self.choose_deferred_removal(request, unix_ms)
+        self.choose_stray_removal(unix_ms)
+            .or_else(|| self.choose_deferred_removal(request, unix_ms))
             .or_else(|| self.choose_eviction(unix_ms))
             .or_else(|| self.choose_pruning(request, unix_ms))
             .or_else(|| self.choose_overdue_removal(request, unix_ms))
@@ -588,9 +605,11 @@ impl Kv {
 
     /// Reads what a request will read. `look_at_keys` returns whether its keys may have parts.
     fn probe(&self, request: &[u8], look_at_keys: impl FnOnce(&Command<'_>) -> bool) {
-        if let Ok(command) = &Command::decode(request)
-            && look_at_keys(command)
-        {
+        let Ok(command) = &Command::decode(request) else { return };
+        if command.counts_keys() {
+            self.count_for_request();
+        }
+        if look_at_keys(command) {
             self.limits.set(self.tuning.limits);
             redis::rehearse_within(self, command, PROBE_UNITS_MAX);
         }
@@ -656,7 +675,7 @@ impl Kv {
 
     /// Reads what a blind write needs of its key, and returns whether that may have parts.
     pub(super) fn look_at_replaced(&self, db: u8, key: &[u8], level: Level) -> bool {
-        if level < ESTIMATES.needs || self.tuning.settings.reads_replaced_values() {
+        if level < ESTIMATES.needs || self.reads_replaced_values() {
             return self.look_at_key(db, key);
         }
         runtime::pulse::work(super::keys::STEP_UNITS);

@@ -6,6 +6,7 @@ use redis::{Type, Value};
 use smallvec::SmallVec;
 
 use super::hash::Position;
+use super::strays::GUARD_MARK;
 use node::compat::RestoreError;
 
 /// The types of the first release; [`Type`] has all. The numbers are saved; 2 and 3 mark the counts and the databases.
@@ -169,7 +170,8 @@ pub fn restore_key(bytes: &[u8]) -> Result<(Position, &[u8]), RestoreError> {
     let is_its_own = match position.space() {
         Some(space) => position == Position::of(key).within(space),
         None => {
-            let of = Position::from_saved(key).filter(|(of, rest)| of.space().is_some() && rest.is_empty());
+            let of = Position::from_saved(key)
+                .filter(|(of, rest)| of.space().is_some() && (rest.is_empty() || *rest == GUARD_MARK));
             of.is_some_and(|(of, _)| position == Position::deadline(position.deadline_ms(), of))
         }
     };

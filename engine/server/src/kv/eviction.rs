@@ -25,6 +25,8 @@ const SAMPLED_MIN: u64 = 4;
 
 /// The groups compare their victims while the data is within this part of the limit. Far above it, none waits for another.
 const NEAR_PARTS: u64 = 8;
+/// Far above the limit, a group with cold keys may exceed its smallest size since then by this much.
+const GROWTH_BYTES_MAX: u64 = 64 << 10;
 /// The keys by which a leader judges its next victims.
 const JUDGED_KEYS: u64 = 48;
 /// Deadlines that are closer than this count as equal.
@@ -49,6 +51,8 @@ pub(super) struct Eviction {
     /// The writes that no eviction has made up for.
     pub(super) writes: u64,
     pub(super) total: u64,
+    /// The size up to which the group takes writes, while the data is far above the limit.
+    ceiling_bytes: Option<u64>,
 }
 
 impl Eviction {
@@ -94,10 +98,35 @@ pub(super) fn share(of: u64, part: u64, whole: u64) -> u64 {
 }
 
 impl Kv {
-    /// The policy, if this group must evict. That falls to the groups with the coldest keys, and in a hurry to those above their shares.
+    /// The policy, if this group must evict and can take a sample now.
     pub(super) fn due_eviction(&self) -> Option<Policy> {
+        self.owed_eviction().filter(|_| self.may_sample())
+    }
+
+    /// Whether this group must evict, and waits for the blocks of its sample.
+    pub(super) fn awaits_sample(&self) -> bool {
+        self.eviction.sampling.is_cold() && self.owed_eviction().is_some()
+    }
+
+    /// Lowers the ceiling with the group's size, or lifts it once the data is near the limit.
+    pub(super) fn follow_ceiling(&mut self) {
+        self.eviction.ceiling_bytes = self.is_far_above_limit().then(|| {
+            let ceiling_bytes = self.counts.bytes().saturating_add(GROWTH_BYTES_MAX);
+            ceiling_bytes.min(self.eviction.ceiling_bytes.unwrap_or(u64::MAX))
+        });
+    }
+
+    /// Whether writes have added more than the evictions have taken, far above the limit.
+    pub(super) fn has_outgrown_evictions(&self) -> bool {
+        self.eviction.ceiling_bytes.is_some_and(|bytes| self.counts.bytes() > bytes)
+            && (self.due_eviction().is_some() || self.awaits_sample())
+    }
+
+    /// The policy, if this group must evict. That falls to the groups with the coldest keys, and in a hurry
+    /// to those above their shares.
+    fn owed_eviction(&self) -> Option<Policy> {
         let settings = &self.tuning.settings;
-        let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0 && self.may_sample())?;
+        let policy = settings.policy.filter(|_| self.tuning.excess_bytes() > 0)?;
         let has_keys = !policy.is_volatile || self.counts.expiring() > 0;
         let is_its_turn = if self.tuning.eviction_bar > 0
             && !self.is_far_above_limit()

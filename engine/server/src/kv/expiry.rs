@@ -12,6 +12,7 @@ use super::entry::{head, map_key};
 use super::hash::Position;
 use super::machine::Kv;
 use super::parts::Owned;
+use super::strays::{GUARD_MARK, GUARDS, guard_key};
 use super::time_entries::LastRemoval;
 
 /// The most expired keys that an entry without a range removes, which takes under a millisecond. The leader appends
@@ -24,10 +25,20 @@ const FREED_MAX: usize = 512;
 /// After this many slices without progress, one key is freed with blocking reads, as its blocks may not fit in memory.
 pub(super) const ROUNDS_MAX: u32 = 16;
 
+/// What has led to some expired keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FoundBy {
+    /// A walk over the keys themselves.
+    Scan,
+    /// The item of this deadline.
+    Item(Position),
+    /// The [guard](super::strays) of a deadline, which removes no key itself.
+    Guard { deadline: Position, has_strays: bool },
+}
+
 /// Keys that have expired.
 struct Expired {
-    /// The deadline by which they were found, if by any.
-    deadline: Option<Position>,
+    found_by: FoundBy,
     position: Position,
     db: Option<u8>,
     keys: Vec<(Vec<u8>, (Weight, Owned))>,
@@ -97,11 +108,12 @@ impl Kv {
         }
         if let Some(after) = after {
             let deadline = Position::deadline(after.get(), position);
-            self.store.put(
-                &map_key(deadline, &position.to_saved()),
-                (&head(Type::String, None), b""),
-                |_| (),
-            );
+            let value = (&head(Type::String, None)[..], &b""[..]);
+            let key = map_key(deadline, &position.to_saved());
+            let is_new = self.store.put(&key, value, |seen| matches!(seen, Ok(None)));
+            if !is_new && self.tuning.level >= GUARDS.needs {
+                self.store.put(&guard_key(deadline, position), value, |_| ());
+            }
             self.databases.note_due(deadline);
             self.statistics.deadlines += 1;
             self.eviction.sampling.note_deadline(deadline);
@@ -169,21 +181,31 @@ impl Kv {
         let takes_all = end.is_some() && !runtime::mutant!("expiry.counts_left_over_deadlines");
         let (removed_max, end) =
             (if takes_all { usize::MAX } else { REMOVED_MAX }, end.unwrap_or(Position::END));
-        let (mut removed, mut expired, mut first_spared) = (0, Vec::new(), None);
+        let (mut removed, mut expired, mut first_spared) = (0, Vec::<Expired>::new(), None);
         for (deadline, of, _) in self.briefs_until(self.databases.first_due, Bound::Excluded(&end.to_saved()))
         {
             if deadline.deadline_ms() > now_ms || removed >= removed_max {
                 return (expired, first_spared.unwrap_or(deadline));
             }
-            let Some((position, _)) = Position::from_saved(of) else { continue };
+            let Some((position, mark)) = Position::from_saved(of) else { continue };
             let db = self.database_to_expire(position);
+            if mark == GUARD_MARK {
+                let is_its_item =
+                    |last: &Expired| (last.found_by, last.position) == (FoundBy::Item(deadline), position);
+                let has_strays = db.is_some()
+                    && !expired.last().is_some_and(is_its_item)
+                    && !self.expired_at(position, now_ms).is_empty();
+                let found_by = FoundBy::Guard { deadline, has_strays };
+                expired.push(Expired { found_by, position, db, keys: Vec::new() });
+                continue;
+            }
             // A deadline may be left from an older value that was overwritten without being read.
             // Not every replica has it, so it must not lead to a key whose own deadline lies beyond the end.
             let mut keys = db.map(|_| self.expired_at(position, now_ms)).unwrap_or_default();
             keys.retain(|(_, (weight, _))| {
                 weight.expires.is_some_and(|at| Position::deadline(at.get(), position) < end)
             });
-            let found = Expired { deadline: Some(deadline), position, db, keys };
+            let found = Expired { found_by: FoundBy::Item(deadline), position, db, keys };
             if found.is_spared(spared) {
                 first_spared.get_or_insert(deadline);
                 continue;
@@ -206,7 +228,7 @@ impl Kv {
             match expired.last_mut().filter(|last| last.position == position) {
                 Some(last) => last.keys.extend(key),
                 None => expired.push(Expired {
-                    deadline: None,
+                    found_by: FoundBy::Scan,
                     position,
                     db: Some(db),
                     keys: Vec::from_iter(key),
@@ -278,14 +300,18 @@ impl Kv {
                 settled: self.settled_after(expired.len(), has_left_due),
                 ..self.group.last_removal
             };
-        } else if range.is_some_and(|range| !range.is_empty()) {
-            let settled = self.settled_after(0, false);
+        } else if let Some(range) = range.filter(|range| !range.is_empty()) {
+            // A range of deadlines gets here if none is due, or if a lock spares them all. That settles all.
+            let has_left_due = range.start < Position::DEADLINES && self.group.last_removal.has_left_due;
+            // A scan counts as a full removal, or writers would wait for all of it where few keys are due.
+            let settled = self.settled_after(expired.len().max(REMOVED_MAX), has_left_due);
             self.group.last_removal =
-                LastRemoval { at_ms: now_ms, has_left_due: false, settled, ..self.group.last_removal };
+                LastRemoval { at_ms: now_ms, has_left_due, settled, ..self.group.last_removal };
         }
         self.follow_cold_expiry(range);
         let before = self.statistics.expired_total;
         self.remove_keys(expired);
+        range.into_iter().for_each(|range| self.settle_strays(range));
         self.close_stages(|_, lapses_ms| lapses_ms <= now_ms);
         self.statistics.expired_total - before
     }
@@ -299,9 +325,9 @@ impl Kv {
 
     fn remove_keys(&mut self, expired: Vec<Expired>) {
         let mut removed = std::collections::BTreeSet::new();
-        for Expired { deadline, position, db, keys } in expired {
+        for Expired { found_by, position, db, keys } in expired {
             // The deadline of an older value may name the same keys again.
-            let keys = if removed.insert(position) { keys } else { Vec::new() };
+            let keys = if !keys.is_empty() && removed.insert(position) { keys } else { Vec::new() };
             for (key, (weight, owned)) in keys {
                 let db = db.expect("its keys were found");
                 self.unlink_weighed(db, position, &key, (weight, owned));
@@ -310,8 +336,17 @@ impl Kv {
                 }
                 self.has_expired(db, &key);
             }
-            if let Some(deadline) = deadline.filter(|_| !self.is_arriving(position)) {
-                self.delete_deadline(deadline, position);
+            match found_by {
+                FoundBy::Scan => {}
+                _ if self.is_arriving(position) => {}
+                FoundBy::Item(deadline) => self.delete_deadline(deadline, position),
+                FoundBy::Guard { deadline, has_strays } => {
+                    let key = guard_key(deadline, position);
+                    self.store.delete_sized(&key, Some(key.len() as u64));
+                    if has_strays {
+                        self.note_stray(deadline.deadline_ms(), position);
+                    }
+                }
             }
         }
     }

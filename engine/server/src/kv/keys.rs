@@ -39,13 +39,25 @@ pub(super) struct Brief<'a> {
 }
 
 impl<'a> Brief<'a> {
-    fn of(stored: snapshot::Brief<'a>) -> Option<Brief<'a>> {
+    pub(super) fn of(stored: snapshot::Brief<'a>) -> Option<Brief<'a>> {
         Some(Brief { front: saved_value(stored.front)?, missing_bytes: stored.bytes - stored.front.len() })
     }
 
     /// Whether its key has expired by a time.
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
         self.front.expires.is_some_and(|at| at.get() <= now_ms)
+    }
+}
+
+/// What a write replaces that has found the `saved` value under its key, and what that value owns.
+#[inline(always)] // its result would travel through memory
+fn replacing(key: &[u8], saved: Option<&[u8]>) -> (Change, Owned) {
+    match saved.and_then(saved_value) {
+        Some(old) => {
+            let (weight, owned) = Owned::weighed(key, old);
+            (Change::Was(weight), owned)
+        }
+        None => (Change::New, Owned::default()),
     }
 }
 
@@ -118,17 +130,10 @@ impl Keyspace for Kv {
         self.changed(db, key);
         let (position, located) = self.recent_keys.get_mut().locate(self.databases.space(db), key);
         let (weight, owned) = Owned::weighed(key, Value { kind, bytes, expires });
-        let (before, old) = self.store.put(located, (&head(kind, expires), bytes), |seen| {
-            match seen.map(|seen| seen.and_then(saved_value)) {
-                Ok(Some(old)) => {
-                    let (weight, owned) = Owned::weighed(key, old);
-                    (Change::Was(weight), Some(owned))
-                }
-                Ok(None) => (Change::New, Some(Owned::default())),
-                Err(NotYet) => (Change::Unknown, None),
-            }
-        });
-        let old = old.unwrap_or_else(|| self.owned(&map_key(position, key)));
+        let seen = self
+            .store
+            .put(located, (&head(kind, expires), bytes), |seen| seen.map(|saved| replacing(key, saved)));
+        let (before, old) = seen.unwrap_or_else(|NotYet| self.replacing_cold(position, key));
         if old != owned {
             self.set_owned(&map_key(position, key), old, owned);
             if old.id != 0 && old.id != owned.id {
@@ -314,8 +319,11 @@ impl Keyspace for Kv {
     }
 
     fn len(&self, db: u8) -> usize {
-        self.ask_for_count();
-        self.counts.len_of(db)
+        self.with_counts(|counts| counts.len_of(db))
+    }
+
+    fn count_keys(&self) {
+        self.count_for_request();
     }
 
     fn walk(&self, db: u8, from: Position) -> Box<dyn Iterator<Item = (Position, KeysAt<'_>)> + '_> {
@@ -333,11 +341,11 @@ impl Keyspace for Kv {
     }
 
     fn slot_of_nth(&self, before: usize) -> Option<u16> {
-        self.counts.slot_of_nth(before)
+        self.with_counts(|counts| counts.slot_of_nth(before))
     }
 
     fn slot_len(&self, slot: u16) -> usize {
-        self.counts.slot_len(slot)
+        self.with_counts(|counts| counts.slot_len(slot))
     }
 
     fn watch(
@@ -370,6 +378,17 @@ impl Keyspace for Kv {
 }
 
 impl Kv {
+    /// What a write has replaced whose key's block was not resident. That block is usually loaded ahead where
+    /// no write may be blind, but it can leave the cache again.
+    #[inline(never)]
+    fn replacing_cold(&self, position: Position, key: &[u8]) -> (Change, Owned) {
+        let map_key = map_key(position, key);
+        match self.reads_replaced_values() {
+            true => replacing(key, self.store.replaced(&map_key)),
+            false => (Change::Unknown, self.owned(&map_key)),
+        }
+    }
+
     /// The position of a key that the running command may have looked up.
     pub(super) fn position_of(&self, db: u8, key: &[u8]) -> Position {
         self.recent_keys.borrow_mut().locate(self.databases.space(db), key).0

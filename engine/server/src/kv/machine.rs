@@ -83,6 +83,7 @@ pub(super) struct OfGroup {
     /// The expired keys that the present entry leaves.
     pub(super) spared: Option<net::steps::Spared>,
     pub(super) last_removal: LastRemoval,
+    pub(super) strays: super::strays::Strays,
     pub(super) cold_expiry: Cell<ColdExpiry>,
     /// How long its leader has waited for the blocks of hashes to prune.
     pub(super) cold_pruning: Cell<Patience>,
@@ -279,7 +280,7 @@ impl Kv {
     pub(super) fn clear_all(&mut self) {
         self.store.clear();
         self.counts.clear(None);
-        self.counting = Counting::default();
+        self.counting.settle();
         self.databases.clear();
         self.group.freeing = None;
         self.eviction.forget_all(&self.tuning);

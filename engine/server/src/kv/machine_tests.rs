@@ -425,21 +425,35 @@ fn plain_set(number: u32) -> Vec<u8> {
 }
 
 #[test]
-fn a_plain_set_waits_for_no_block_and_dbsize_has_the_keys_counted() {
+fn a_plain_set_waits_for_no_block_and_dbsize_counts_the_keys() {
     let (mut kv, shelf) = beyond_memory();
     for set in (19_900..20_100).map(plain_set) {
         assert_eq!(shelf.look(|| kv.look_ahead_at(EntryId::default(), Level::NEWEST, &set)), Ok(()));
         assert_eq!(shelf.look(|| kv.apply(EntryId::default(), &set, &mut Vec::new())), Ok(Applied::Done));
     }
     assert!(!kv.wants_thaw(), "the disk is not read for a number that no client wants");
-    assert_eq!(read(&kv, &Command::DbSize), b":20000\r\n", "an estimate");
-    while kv.wants_thaw() {
-        if shelf.noting(|| kv.thaw(1 << 16)).1 {
-            shelf.load();
+    assert_eq!(kv.len(), 20_000, "an estimate");
+    // New keys come between the attempts, before and behind those that are counted.
+    let mut keys = 20_100;
+    let answer = loop {
+        if let Ok(answer) = shelf.look(|| read(&kv, &Command::DbSize)) {
+            break answer;
         }
-    }
-    assert_eq!(read(&kv, &Command::DbSize), b":20100\r\n");
-    assert!(!kv.wants_thaw() && !kv.store.is_resident());
+        shelf.load();
+        for set in (keys..keys + 100).map(plain_set) {
+            assert_eq!(kv.apply(EntryId::default(), &set, &mut Vec::new()), Applied::Done);
+        }
+        keys += 100;
+        assert!(keys < 40_000, "the count does not end");
+    };
+    assert!(keys > 20_300 && answer == format!(":{keys}\r\n").as_bytes(), "{answer:?} for {keys}");
+    kv.count_some();
+    assert!(!kv.wants_thaw() && kv.len() == keys as usize && !kv.store.is_resident());
+
+    kv.tuning.now_ms += 120_000;
+    let is_blind =
+        |set: Vec<u8>| shelf.look(|| kv.look_ahead_at(EntryId::default(), Level::NEWEST, &set)).is_ok();
+    assert!((0..100).map(plain_set).all(is_blind), "two minutes later");
 }
 
 #[test]
@@ -463,4 +477,30 @@ fn numbers_of_keys_stay_exact_while_the_first_release_may_read_them() {
         assert_eq!(kv.apply(EntryId::default(), &set, &mut Vec::new()), Applied::Done);
     }
     assert_eq!(kv.len(), 20_100);
+}
+
+#[test]
+fn writers_wait_for_the_expiry_of_cold_keys() {
+    use node::app::{App, Removals};
+    let (mut kv, shelf) = beyond_memory();
+    kv.tuning.level = Level::NEWEST;
+    let at = Expires::At(1000_u64.try_into().unwrap());
+    (0..20_000_u32).for_each(|number| kv.put(0, format!("brief{number}").as_bytes(), b"v", at));
+    let remove_some = |kv: &mut Kv| match kv.choose_removal(1000) {
+        Some(entry) => drop(kv.replay(raft::Index(1), &entry)),
+        None => shelf.load(),
+    };
+    while kv.statistics.expired_total == 0 {
+        remove_some(&mut kv);
+    }
+    for (deadlines, removals) in
+        [(0, Removals::Routine), (40_000, Removals::Behind), (26_000, Removals::Blocking)]
+    {
+        kv.statistics.deadlines += deadlines;
+        assert_eq!(App::status(&kv, None).removals, removals);
+    }
+    while App::status(&kv, None).removals == Removals::Blocking {
+        remove_some(&mut kv);
+    }
+    assert!(App::status(&kv, None).removals == Removals::Behind && kv.has_cold_blocks());
 }

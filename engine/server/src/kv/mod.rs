@@ -35,6 +35,7 @@ pub mod saved;
 mod script_samples;
 mod share;
 mod stages;
+mod strays;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time_entries;

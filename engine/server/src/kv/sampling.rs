@@ -69,6 +69,11 @@ impl Sampling {
         self.retry_at_ms.set(now_ms + RETRY_MS);
     }
 
+    /// Whether the last sample has missed its first blocks.
+    pub(super) fn is_cold(&self) -> bool {
+        self.cold.get().is_some()
+    }
+
     fn was_lately_in_vain(&self, now_ms: u64) -> bool {
         self.retry_at_ms.get() > 0 && now_ms < self.retry_at_ms.get().saturating_add(10 * RETRY_MS)
     }

@@ -92,8 +92,8 @@ impl Kv {
     /// The removal that waits for no idle moment, because keys have long been due or writers are getting ahead.
     pub(super) fn choose_overdue_removal(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
         let due_ms = self.databases.first_due.deadline_ms().max(self.group.last_removal.at_ms);
-        let is_overdue = due_ms.saturating_add(OVERDUE_MS) <= ms || self.owed_deadlines() >= OWED_DUE;
-        (is_overdue && !self.has_cold_blocks()).then(|| self.choose_removal_before(request, ms))?
+        let is_late = due_ms.saturating_add(OVERDUE_MS) <= ms && !self.has_cold_blocks();
+        (is_late || self.owed_deadlines() >= OWED_DUE).then(|| self.choose_removal_before(request, ms))?
     }
 
     fn choose_removal_before(&self, request: &[u8], ms: u64) -> Option<Vec<u8>> {
@@ -128,7 +128,6 @@ impl Kv {
         let LastRemoval { at_ms, has_left_due, settled, .. } = self.group.last_removal;
         let added = self.statistics.deadlines.saturating_sub(settled);
         match has_left_due && self.databases.now_ms < at_ms.saturating_add(OWED_FOR_MS) {
-            _ if self.has_cold_blocks() => 0,
             true => added,
             false => added.min(OWED_DUE),
         }
@@ -148,11 +147,16 @@ impl Kv {
             && self.owed_deadlines() > OVERDUE_DEADLINES_MAX
     }
 
+    /// Whether they have got twice as far ahead, as slowed writers can if the removals wait for the disk.
+    pub(super) fn is_expiry_far_behind(&self) -> bool {
+        self.is_expiry_behind() && self.owed_deadlines() > 2 * OVERDUE_DEADLINES_MAX
+    }
+
     /// The range of the next deadlines that are due. Among resident keys it grows with the deadlines that writes have added, so that the
     /// removals keep up.
     fn due_deadlines(&self, now_ms: u64) -> Range<Position> {
         let (first, reached) = (self.databases.first_due, self.group.last_removal.reached);
-        let owed = self.owed_deadlines();
+        let owed = if self.has_cold_blocks() { 0 } else { self.owed_deadlines() };
         let count = REMOVED_MAX + owed * catch_up_factor(owed);
         let mut steps_left = count.min(OVERDUE_DEADLINES_MAX) * DEADLINE_STEPS;
         // The deadline of a locked key stays the first.

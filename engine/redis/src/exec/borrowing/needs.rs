@@ -240,7 +240,7 @@ pub fn look_at_loans(keys: &impl Lender, needs: &[u8], units_max: u64, look_at_q
                     lend_small_parts(keys, value, &mut loans);
                 }
             }
-            Need::Parts { .. } | Need::Walk { .. } => lend_one(keys, need, 0, &mut loans),
+            Need::Parts { .. } | Need::Walk { .. } | Need::Len { .. } => lend_one(keys, need, 0, &mut loans),
             Need::Answer { query, .. } => look_at_query(query),
             Need::Run { commands, .. } => {
                 Pack(commands).take_while(|_| runtime::pulse::counted() < until).for_each(&look_at_query)
@@ -290,7 +290,10 @@ fn lend_one(keys: &impl Lender, need: Need<'_>, time_ms: u64, out: &mut Vec<u8>)
             );
         }
         Need::Usage { db, key } => keys.usage(db, key).put(out),
-        Need::Len { db } => put_number(out, keys.len(db) as u64),
+        Need::Len { db } => {
+            keys.count_keys();
+            put_number(out, keys.len(db) as u64);
+        }
         Need::Watch { token } => {
             for watched in keys.watched(token).inspect(|_| out.push(1)).into_iter().flatten() {
                 put_numbers(out, [watched.db.into(), watched.expires.map_or(0, u64::from)]);

@@ -236,7 +236,7 @@ mod tests {
             .filter(|row| !row.is_decided() && !row.name.starts_with("trial-"))
             .map(|row| row.name)
             .collect();
-        let expected = "lcs keys randomkey scan hrandfield srandmember zrandmember xpending xinfo sort sort_ro clusterscan dump \
+        let expected = "lcs keys randomkey scan dbsize hrandfield srandmember zrandmember xpending xinfo sort sort_ro clusterscan dump \
                         restore restore-asking migrate pfdebug georadius georadiusbymember";
         assert_eq!(names.join(" "), expected);
     }

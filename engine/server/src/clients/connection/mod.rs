@@ -27,6 +27,7 @@ use redis::LongReply;
 use runtime::{Part, SocketId};
 
 use super::suspended::wait::ReplicaWait;
+use crate::clients::operators::pausing::Awaited;
 use carried::Carried;
 use errors::REFUSED;
 use input::InputBuffer;
@@ -180,8 +181,8 @@ pub(crate) struct Connection {
     pub(crate) is_redirect_target: bool,
     /// How many ticks have passed since it was last suspended.
     suspended_ticks: u8,
-    /// Its next command waits for the end of CLIENT PAUSE.
-    pub(crate) is_paused: bool,
+    /// What its next command waits for, if that is paused.
+    pub(crate) paused_for: Option<Awaited>,
     pub(crate) standing: Standing,
     pub(crate) timings: Timings,
     pub(crate) connected_at: Time,
@@ -240,7 +241,7 @@ impl Connection {
             resumes_at: None,
             is_redirect_target: false,
             suspended_ticks: 0,
-            is_paused: false,
+            paused_for: None,
             standing: Standing::Confirmed,
             timings: Timings::default(),
             connected_at: now,
@@ -529,7 +530,7 @@ impl Connection {
     pub(crate) fn room(&self) -> Room {
         let bytes = UNANSWERED_BYTES_MAX.saturating_sub(self.replies.request_bytes());
         if self.is_closing()
-            || self.is_paused
+            || self.paused_for.is_some()
             || self.reservation.is_waiting()
             || matches!(self.standing, Standing::Waiting(_))
             || self.awaits_reads && self.replies.speculative().is_open()
@@ -631,7 +632,7 @@ impl Connection {
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
         // A client that waits is read, so that its leaving is noticed. That shows only behind all its input, so
         // one that stays blocked is read up to the limits on input.
-        let waits = || self.suspended.is_some() || self.is_paused || self.reservation.is_waiting();
+        let waits = || self.suspended.is_some() || self.paused_for.is_some() || self.reservation.is_waiting();
         let read = self.lingers()
             || self.sender.is_stalled()
             || (self.has_room() || self.awaits_replies() || waits()) && waits_for_more
@@ -679,7 +680,8 @@ impl Connection {
     /// Whether all replies are sent and the connection is to close. The commands that CLIENT PAUSE holds are
     /// dropped with their client, as in Redis: it may have sent them again on another connection.
     pub(crate) fn is_done(&self) -> bool {
-        let asked_all = self.has_ended() && !self.input.is_ready() || self.is_paused && self.has_left();
+        let is_dropped = self.paused_for == Some(Awaited::EndOfPause) && self.has_left();
+        let asked_all = self.has_ended() && !self.input.is_ready() || is_dropped;
         (self.is_closing() || asked_all) && self.has_sent_all()
     }
 
@@ -696,8 +698,11 @@ impl Connection {
         let (state, pause) =
             ((self.replies.next(), self.input.len(), self.unread_bytes()), self.sender.pause());
         let is_served = pause.is_none() && (!self.has_sent_all() || self.input.is_ready());
-        let waits =
-            is_served || self.is_blocked() || self.is_paused || self.hears_nodes() || self.session.is_monitor;
+        let waits = is_served
+            || self.is_blocked()
+            || self.paused_for.is_some()
+            || self.hears_nodes()
+            || self.session.is_monitor;
         if waits || state != self.activity.0 {
             self.activity = (state, now);
         }

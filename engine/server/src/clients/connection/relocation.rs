@@ -122,7 +122,7 @@ impl Connection {
         self.session.is_plain()
             && self.suspended.is_none()
             && !self.affinity.is_pinned
-            && !self.is_paused
+            && self.paused_for.is_none()
             && self.standing == super::Standing::Confirmed
             && !self.is_redirect_target
             && !is_ending

@@ -35,7 +35,7 @@ impl Clients {
         if matches!(ask, ClientsAsk::List(_) | ClientsAsk::Kill(_)) {
             let turn = connections.now;
             for client in connections.iter_mut() {
-                client.session.is_blocked = client.is_paused || client.is_blocked();
+                client.session.is_blocked = client.paused_for.is_some() || client.is_blocked();
                 client.session.idle_seconds = client.idle_time(turn).as_secs();
             }
         }

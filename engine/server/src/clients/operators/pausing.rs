@@ -1,5 +1,5 @@
-//! Commands that wait in their connections' input: during CLIENT PAUSE, and under `maxmemory` until the node knows
-//! the size of all keys.
+//! Commands that wait in their connections' input: during CLIENT PAUSE, and under `maxmemory` until the node
+//! knows the size of all keys.
 
 use raft::Time;
 
@@ -14,6 +14,15 @@ pub(crate) struct Pause {
     terms: Option<Terms>,
     /// Some command waits for the size of all keys.
     awaits_size: bool,
+}
+
+/// What a paused command waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The end of CLIENT PAUSE.
+    EndOfPause,
+    /// The size of all keys. The command runs even if its client has left.
+    DatasetSize,
 }
 
 #[derive(Clone, Copy)]
@@ -37,14 +46,17 @@ impl Pause {
         self.terms.is_some()
     }
 
-    /// Whether the command of these words must wait.
+    /// What the command of these words must wait for, if anything.
     #[inline]
-    pub(crate) fn holds(&mut self, session: &Session, words: &[&[u8]], view: &View) -> bool {
-        if view.awaits_size() && redis::may_grow(session, words, view) {
+    pub(crate) fn holds(&mut self, session: &Session, words: &[&[u8]], view: &View) -> Option<Awaited> {
+        if self.terms.is_some_and(|terms| redis::is_paused(session, words, view, terms.holds_reads)) {
+            Some(Awaited::EndOfPause)
+        } else if view.awaits_size() && redis::may_grow(session, words, view) {
             self.awaits_size = true;
-            return true;
+            Some(Awaited::DatasetSize)
+        } else {
+            None
         }
-        self.terms.is_some_and(|terms| redis::is_paused(session, words, view, terms.holds_reads))
     }
 
     /// Lets the commands go on that have waited for the size of all keys, if that wait is over.
@@ -61,7 +73,8 @@ impl Pause {
         let Some(terms) = self.terms else { return };
         let paused_clients = &connections.metrics().paused_clients;
         if connections.now < terms.until && !connections.service.is_draining {
-            return paused_clients.set(connections.iter().filter(|client| client.is_paused).count() as u64);
+            return paused_clients
+                .set(connections.iter().filter(|client| client.paused_for.is_some()).count() as u64);
         }
         paused_clients.set(0);
         self.terms = None;
@@ -72,7 +85,7 @@ impl Pause {
 /// Has all waiting commands planned again.
 fn resume_all(connections: &mut Connections) {
     for index in connections.indexes() {
-        if connections.get_mut(index).is_some_and(|client| std::mem::take(&mut client.is_paused)) {
+        if connections.get_mut(index).is_some_and(|client| client.paused_for.take().is_some()) {
             connections.touch(index);
         }
     }

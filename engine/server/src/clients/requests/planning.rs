@@ -202,8 +202,8 @@ impl Clients {
             client.refuse(error);
         } else if is_http(words) {
             client.close_after_replies();
-        } else if self.pause.holds(&client.session, words, &self.view) {
-            client.is_paused = true;
+        } else if let awaited @ Some(_) = self.pause.holds(&client.session, words, &self.view) {
+            client.paused_for = awaited;
             client.rewind(start);
         } else if !client.replies.is_empty() && may_switch_protocol(words) {
             client.await_replies();

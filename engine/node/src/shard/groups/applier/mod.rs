@@ -150,6 +150,9 @@ impl<D: Disk> Applier<'_, D> {
             }
             self.follow_dataset(number, status.dataset);
             self.groups[number].follow_locks(&status);
+            if self.groups[number].follow_awaited_work(status.awaited_slices) {
+                self.note_work(number, self.turn.now);
+            }
         }
         self.follow_decisions(number);
         let is_fed = self.groups[number].holding().is_placed()
@@ -278,7 +281,7 @@ fn conditions(turn: &Turn) -> Conditions<'_> {
         shards: directory.placement.shards,
         founded_groups: directory.placement.groups,
         reply_bytes: crate::options::budget::reply_bytes_max(memory_bytes, level),
-        dataset_bytes: if has_limit { directory.shards.dataset_bytes() } else { 0 },
+        dataset_bytes: if has_limit { directory.shards.dataset().bytes } else { 0 },
         some_can_spare: has_limit && any_shard(|metrics| metrics.groups_over_share.get() > 0),
         eviction_bar: if has_limit {
             directory.shards.iter().map(|shard| shard.dataset.eviction_bar()).fold(0, u64::max)

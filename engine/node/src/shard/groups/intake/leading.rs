@@ -32,15 +32,35 @@ impl<D: Disk> Intake<'_, D> {
     /// one is under way at a time.
     #[cold]
     fn lead_between_removals(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {
-        let bytes_max = if self.groups[number].has_applied_all() { BYTES_PER_REMOVAL } else { 0 };
-        let allowed = count_within(requests, bytes_max);
+        let (is_idle, blocks) =
+            (self.groups[number].has_applied_all(), self.groups[number].do_removals_block());
+        let allowed = count_within(requests, if is_idle && !blocks { BYTES_PER_REMOVAL } else { 0 });
         let led = if allowed > 0 { self.lead_admitted(number, &requests[..allowed]) } else { 0 };
         if led == allowed && allowed < requests.len() {
             runtime::mark!("write.awaits_removal");
-            self.groups[number].await_log();
+            if is_idle && blocks {
+                self.lead_removal(number);
+            }
+            // Writes that wait for a removal's blocks are offered again at the end of that load.
+            if !(blocks && self.groups[number].has_applied_all()) {
+                self.groups[number].await_log();
+            }
             self.note_slowed(number);
         }
         led
+    }
+
+    /// Leads the removal that is due, in front of the writes that wait for it.
+    fn lead_removal(&mut self, number: usize) {
+        let replica = &self.groups[number];
+        if !replica.is_busy()
+            && !replica.is_time_entry_postponed()
+            && self.keep_time(number)
+            && let Some(unix_ms) = self.groups[number].unix_ms(self.peers, self.turn.now)
+            && let Some(command) = self.choose_time(number, unix_ms, std::iter::once(None))
+        {
+            self.lead_admitted(number, &[(&self.groups[number].time_head(self.turn.now), &command)]);
+        }
     }
 
     pub(super) fn lead_admitted(&mut self, number: usize, requests: &[Offer<'_>]) -> usize {

@@ -249,6 +249,14 @@ impl ColdLanes {
         }
     }
 
+    /// Has the loads so far count against no request, since they have served work that goes on.
+    pub(crate) fn forget_loads(&mut self) {
+        let of_lanes = self.lanes.values_mut().map(|lane| &mut lane.wait);
+        for wait in of_lanes.chain(self.woken.values_mut().map(|(_, wait)| wait)) {
+            (wait.loads, wait.is_late) = (0, false);
+        }
+    }
+
     /// Notes the load that brings the blocks which were missed so far.
     pub(crate) fn await_load(&mut self, load: u64) {
         self.blocks.in_load.entry(load).or_default().extend(std::mem::take(&mut self.blocks.requested));

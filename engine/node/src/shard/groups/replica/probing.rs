@@ -10,7 +10,7 @@ use super::Replica;
 use super::forking::{is_bundle, is_bundle_of_scripts};
 use super::reads::PROBED_MAX;
 use super::states::TaskState;
-use super::task::{Ended, Void};
+use super::task::{Ended, NextAttempts, Void};
 use crate::app::Ahead;
 use crate::base::health::Doing;
 use crate::base::level::Level;
@@ -54,6 +54,19 @@ impl Replica {
             || lookups.may_miss()
                 && self.machine.with_store(|store| store.is_resident()) == Some(false)
                 && !runtime::mutant!("write.loads_after_commit")
+    }
+
+    /// Follows [`Status::awaited_slices`](crate::app::Status::awaited_slices). True: that work has come
+    /// further, so the misses of the waiting requests are forgotten.
+    #[inline]
+    pub(crate) fn follow_awaited_work(&mut self, slices: u64) -> bool {
+        let has_advanced = std::mem::replace(&mut self.sizes.awaited_slices, slices) < slices
+            && !runtime::mutant!("count.holds_up_group");
+        if has_advanced {
+            self.attempts = NextAttempts::default();
+            self.leader.iter_mut().for_each(|leader| leader.cold_mut().forget_loads());
+        }
+        has_advanced
     }
 
     pub(crate) fn note_miss(&mut self) {

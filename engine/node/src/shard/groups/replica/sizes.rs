@@ -10,6 +10,8 @@ pub(super) struct Sizes {
     /// As of the last applied entry.
     pub(super) dataset: Dataset,
     pub(super) hidden_bytes: u64,
+    /// As of the last turn in which it has applied or answered.
+    pub(super) awaited_slices: u64,
     /// As of the last review.
     pub(super) counts: Counts,
     pub(super) memory_bytes: u64,

@@ -110,13 +110,21 @@ impl Replica {
     pub(crate) fn must_evict(&mut self) -> bool {
         let Status { due_ms, removals, .. } = self.machine.status();
         (self.time.due_ms, self.time.removals) = (due_ms, removals);
-        removals >= Removals::Urgent && self.raft.is_leader() && self.time.entry.index == Index::ZERO
+        removals >= Removals::Urgent
+            && self.raft.is_leader()
+            && self.time.entry.index == Index::ZERO
+            && !self.time.is_postponed
     }
 
     /// Whether writers have got ahead of its evictions, or of its removals of expired keys.
     #[inline]
     pub(crate) fn are_removals_behind(&self) -> bool {
-        self.time.removals == Removals::Behind && !runtime::mutant!("removals.slow_no_writer")
+        self.time.removals >= Removals::Behind && !runtime::mutant!("removals.slow_no_writer")
+    }
+
+    /// Whether it takes no write until its removals have come further.
+    pub(crate) fn do_removals_block(&self) -> bool {
+        self.time.removals == Removals::Blocking
     }
 
     /// Whether it may need a time entry that no request has caused.
