@@ -279,7 +279,8 @@ impl Clients {
         }
     }
 
-    /// Handles the end of a client's input. Its commands still run, and after an `orderly` end they are answered.
+    /// Handles the end of a client's input. Its commands still run, and after an `orderly` end they are
+    /// answered.
     pub(crate) fn on_ended(&mut self, socket: SocketId, orderly: bool, actions: &mut Vec<Action>) {
         let Some(index) = self.connections.find(socket) else { return };
         self.connections[index].on_ended();

@@ -552,11 +552,11 @@ fn the_input_of_a_client_that_is_gone_is_run_to_its_end() {
 
 const MIB: usize = 1 << 20;
 
-/// A shard with room for 16 MiB of unread replies, so that its window begins with three requests.
+/// A shard with room for 17 MiB of unread replies, so that its window begins with three requests.
 impl Fixture {
     fn small() -> Fixture {
         let mut fixture = Fixture::new();
-        fixture.clients.connections.reply_room = ReplyRoom::new(16 * MIB);
+        fixture.clients.connections.reply_room = ReplyRoom::new(17 * MIB);
         fixture
     }
 
@@ -604,7 +604,7 @@ fn a_burst_of_pops_waits_for_room_in_its_order_and_closes_no_client() {
             served.push(socket_of(request).slot());
         }
         fixture.read_all(&[]);
-        assert!(fixture.clients.usage.unread_bytes <= 24 * MIB);
+        assert!(fixture.clients.usage.unread_bytes <= 25 * MIB);
         requests = fixture.plan();
     }
     assert_eq!((served, fixture.clients.connections.count()), ((2..32).collect(), 31));
@@ -677,7 +677,7 @@ fn the_connection_with_the_most_unread_bytes_is_closed_before_memory_runs_out() 
 fn messages_cannot_wait_and_so_end_the_subscriber_with_the_most_at_the_limit() {
     let mut fixture = Fixture::small();
     fixture.burst(2..3, b"SUBSCRIBE c\r\n");
-    for (index, mib) in [(1, 8), (2, 9)] {
+    for (index, mib) in [(1, 8), (2, 10)] {
         fixture.clients.connections.push_message(index, &vec![b'+'; mib * MIB]);
     }
     fixture.flush();

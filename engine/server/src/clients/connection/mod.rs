@@ -630,8 +630,8 @@ impl Connection {
         let input_bytes =
             if self.session.login == Login::Missing { UNAUTHENTICATED_INPUT_BYTES } else { INPUT_BYTES };
         let waits_for_more = self.input.len() < self.input.need().max(input_bytes);
-        // A client that waits is read, so that its leaving is noticed. That shows only behind all its input, so
-        // one that stays blocked is read up to the limits on input.
+        // A client that waits is read, so that its leaving is noticed. That shows only behind all its input,
+        // so one that stays blocked is read up to the limits on input.
         let waits = || self.suspended.is_some() || self.paused_for.is_some() || self.reservation.is_waiting();
         let read = self.lingers()
             || self.sender.is_stalled()
@@ -667,7 +667,8 @@ impl Connection {
             || self.replica_wait().is_some_and(|wait| wait.is_due(now))
     }
 
-    /// Whether it has been blocked in one command for a second. A pipeline of short waits keeps its back-pressure.
+    /// Whether it has been blocked in one command for a second. A pipeline of short waits keeps its
+    /// back-pressure.
     fn is_blocked_for_long(&self) -> bool {
         self.is_blocked() && self.suspended_ticks >= 10
     }

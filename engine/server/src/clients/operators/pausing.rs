@@ -3,6 +3,7 @@
 
 use raft::Time;
 
+use crate::clients::connection::Awaited;
 use crate::clients::connection::table::Connections;
 use crate::clients::view::View;
 use redis::Session;
@@ -14,15 +15,6 @@ pub(crate) struct Pause {
     terms: Option<Terms>,
     /// Some command waits for the size of all keys.
     awaits_size: bool,
-}
-
-/// What a paused command waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Awaited {
-    /// The end of CLIENT PAUSE.
-    EndOfPause,
-    /// The size of all keys. The command runs even if its client has left.
-    DatasetSize,
 }
 
 #[derive(Clone, Copy)]
