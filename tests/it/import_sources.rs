@@ -148,8 +148,11 @@ fn a_killed_import_is_not_repeated_over_its_own_keys() {
 #[test]
 fn a_cluster_below_level_3_gets_nothing_of_data_with_field_deadlines() {
     let (dir, new) = (data_dir().expect("a directory"), one_node(1));
-    let archive =
-        SECOND.small_archives().into_iter().find(|archive| !archive.is_backup()).expect("a data directory");
+    let archive = SECOND
+        .small_archives()
+        .into_iter()
+        .find(|archive| archive.name == "killed")
+        .expect("a data directory");
     let old = Cluster::start(&unpacked(&archive, dir.path())).expect("it starts");
     lines(&mut connect(new.address(1)), "SET door:plain 1; HSETEX door:cart EX 900 FIELDS 1 a 1");
     let line = format!(

@@ -52,6 +52,7 @@ mod power;
 mod programs;
 mod readiness;
 mod released;
+mod released_dialect;
 mod repeatable;
 mod replies;
 mod requests;

@@ -136,7 +136,7 @@ pub(crate) fn score(out: &mut Vec<u8>, score: Option<f64>, dialect: Dialect) {
             out.extend_from_slice(format_integer(whole as i64, &mut [0; INTEGER_BYTES_MAX]));
             out.extend_from_slice(b"\r\n");
         }
-        Some(score) if dialect.is_8() => {
+        Some(score) if dialect.probed("score").is_8() => {
             out.push(b',');
             out.extend_from_slice(&shortest(score));
             out.extend_from_slice(b"\r\n");

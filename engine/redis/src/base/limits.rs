@@ -141,7 +141,7 @@ pub(crate) fn pulsing_slices(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Refuses a string of `len` bytes if a dialect does not allow it.
 #[inline]
 pub(crate) fn check_string(dialect: Dialect, len: usize) -> Result<(), Stop> {
-    match dialect {
+    match dialect.probed("string_limit") {
         Dialect::Redis7 if len > VALUE_BYTES_MAX => Err(TOO_LONG.into()),
         _ if len > STRING_BYTES_MAX => {
             Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into())

@@ -65,7 +65,8 @@ pub(super) fn bit_op(job: &mut Job<'_>) -> Result<(), Stop> {
         job.needs(3)?;
     }
     (3..job.args.len()).try_for_each(|at| job.key(at).map(drop))?;
-    let small_max = if job.dialect().is_8() { SMALL_STRING_BYTES_MAX } else { VALUE_BYTES_MAX };
+    let small_max =
+        if job.dialect().probed("small_bitop").is_8() { SMALL_STRING_BYTES_MAX } else { VALUE_BYTES_MAX };
     let (keys, out) = job.write()?;
     let others = sources[1..].iter().map(|key| Ok((length(keys, (db, key))?, *key)));
     let mut others = others.collect::<Result<Vec<_>, Stop>>()?;

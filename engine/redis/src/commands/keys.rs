@@ -247,7 +247,7 @@ fn encoding(keys: &dyn Keyspace, value: Value<'_>, dialect: Dialect) -> &'static
         Type::String if parse_integer(value.bytes).is_some() => "int",
         Type::String if value.bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
         Type::Set if Set::of(value).is_ok_and(are_integers) => "intset",
-        Type::List | Type::Set if is_small && dialect.is_8() => "listpack",
+        Type::List | Type::Set if is_small && dialect.probed("encoding").is_8() => "listpack",
         Type::Hash if is_small && value.field_deadline().is_some() => "listpackex",
         kind => kind.encoding(!is_small),
     }
@@ -265,7 +265,9 @@ fn object(job: &mut Job<'_>) -> Result<(), Stop> {
             let integer = found.bytes_of(Type::String).ok().and_then(parse_integer);
             reply::integer(
                 out,
-                if !dialect.is_8() && integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number)) {
+                if !dialect.probed("shared_integer").is_8()
+                    && integer.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number))
+                {
                     SHARED
                 } else {
                     1

@@ -174,7 +174,7 @@ pub(crate) fn write_bytes(
     bytes: &[u8],
 ) -> usize {
     let len = len.max(offset + bytes.len());
-    let may_be_small = len <= SMALL_STRING_BYTES_MAX || !dialect.is_8();
+    let may_be_small = len <= SMALL_STRING_BYTES_MAX || !dialect.probed("small_string").is_8();
     if may_be_small && keys.write_at(db, key, offset, bytes).is_some() {
         return len;
     }

@@ -349,10 +349,12 @@ pub fn execute<K: Keyspace>(keys: &mut K, command: &Command<'_>, out: &mut Vec<u
             count(out, removed);
         }
         Command::Append { key, value } => {
-            refused(strings::append_to(keys, Dialect::Redis7, (0, key), value, out), out)
+            let dialect = Dialect::Redis7.probed("short_append");
+            refused(strings::append_to(keys, dialect, (0, key), value, out), out)
         }
         Command::SetRange { key, offset, value } => {
-            refused(strings::write_range(keys, Dialect::Redis7, (0, key), offset, value, out), out);
+            let dialect = Dialect::Redis7.probed("short_setrange");
+            refused(strings::write_range(keys, dialect, (0, key), offset, value, out), out);
         }
         Command::IncrBy { key, by } => refused(strings::add(keys, (0, key), by, out), out),
         Command::Flush => {

@@ -91,6 +91,7 @@ fn unit(name: &[u8]) -> Result<f64, Stop> {
 
 fn write_point(out: &mut Vec<u8>, point: Option<Point>, dialect: Dialect) {
     let Some(Point { longitude, latitude }) = point else { return answer::no_array(out) };
+    let dialect = dialect.probed("point");
     reply::array_header(out, 2);
     for degrees in [longitude, latitude] {
         if dialect.is_8() {

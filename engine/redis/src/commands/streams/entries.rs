@@ -153,7 +153,9 @@ impl Trim {
 
     /// How many entries of the size of the first one make a batch.
     fn batch_len(&self, stream: &Stream, keys: &dyn Keyspace) -> usize {
-        let Some((_, fields)) = self.dialect.is_8().then(|| stream.outermost(keys, Front)).flatten() else {
+        let Some((_, fields)) =
+            self.dialect.probed("trim_batch").is_8().then(|| stream.outermost(keys, Front)).flatten()
+        else {
             return BATCH_LEN;
         };
         let bytes: usize = fields.pairs().map(|(_, value)| 2 + value.len()).sum();
@@ -283,7 +285,7 @@ fn set_id(job: &mut Job<'_>) -> Result<(), Stop> {
     }
     let (keys, out) = job.write()?;
     let mut stream = Stream::find(keys, at)?.ok_or("ERR no such key")?;
-    if dialect.is_8() && last_id < stream.max_deleted_id {
+    if dialect.probed("id_below_deleted").is_8() && last_id < stream.max_deleted_id {
         return Err("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into());
     }
     if stream.outermost(keys, Back).is_some_and(|(top, _)| last_id < top) {

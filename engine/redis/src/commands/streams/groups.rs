@@ -46,8 +46,9 @@ fn options(job: &Job<'_>) -> Result<(bool, Option<u64>), Stop> {
     while !options.is_empty() {
         if job.is(1, "CREATE") && options.flag("MKSTREAM") {
             creates = true;
-        } else if let Some([arg]) =
-            options.take("ENTRIESREAD").filter(|_| job.args.len() <= 8 || !job.dialect().is_8())
+        } else if let Some([arg]) = options
+            .take("ENTRIESREAD")
+            .filter(|_| job.args.len() <= 8 || !job.dialect().probed("group_options").is_8())
         {
             read = Some(integer(arg)?)
                 .filter(|read| *read >= -1)
@@ -73,8 +74,9 @@ fn change(job: &mut Job<'_>) -> Result<(), Stop> {
     let dialect = job.dialect();
     let (keys, out) = job.write()?;
     let mut stream = Stream::find(keys, at)?.or_else(|| creates.then(Stream::default)).ok_or(NO_KEY)?;
-    let entries_read =
-        entries_read.map(|read| if dialect.is_8() { read.min(stream.entries_added) } else { read });
+    let entries_read = entries_read.map(|read| {
+        if dialect.probed("entries_read").is_8() { read.min(stream.entries_added) } else { read }
+    });
     match (sub.name, stream.group(keys, group_name)) {
         ("create", known) => {
             let last_id = if arg == b"$" { stream.last_id } else { id(arg)? };
@@ -93,7 +95,7 @@ fn change(job: &mut Job<'_>) -> Result<(), Stop> {
         ("setid", Some(mut group)) => {
             group.last_id = match arg {
                 b"$" => stream.last_id,
-                [b'(', ..] if dialect.is_8() => id(arg)?,
+                [b'(', ..] if dialect.probed("exclusive_id").is_8() => id(arg)?,
                 _ => bound(arg, End::Front)?,
             };
             group.entries_read = entries_read;

@@ -86,7 +86,7 @@ impl Info<'_> {
 
     /// Writes a field about a consumer's last activity, which Redis 7.0 lacks.
     fn activity(&self, name: &str, ms: Option<u64>, out: &mut Vec<u8>) {
-        if self.room.dialect.is_8() {
+        if self.room.dialect.probed("activity").is_8() {
             number(field(out, name), Some(ms.map_or(-1, i128::from)));
         }
     }

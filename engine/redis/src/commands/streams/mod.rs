@@ -121,7 +121,7 @@ fn seen_consumer(
     dialect: Dialect,
 ) -> Consumer {
     let seen_ms = keys.now_ms();
-    let activity = |before: Option<Activity>| match dialect {
+    let activity = |before: Option<Activity>| match dialect.probed("active_time") {
         Dialect::Redis8 if !gets => {
             Activity { seen_ms, active_ms: before.and_then(|before| before.active_ms) }
         }

@@ -155,7 +155,7 @@ impl<'j> Claim<'j> {
             stream.acknowledge(keys, group, id);
         }
         let gets = !self.claimed.is_empty();
-        if gets || self.dialect.is_8() {
+        if gets || self.dialect.probed("empty_claim").is_8() {
             let consumer = seen_consumer(&mut stream, keys, at, group, self.consumer, gets, self.dialect);
             for (id, before) in self.claimed {
                 let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.shows_ids).into()));

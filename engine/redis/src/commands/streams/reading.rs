@@ -324,7 +324,7 @@ fn read(job: &mut Job<'_>) -> Result<(), Stop> {
         let from = match given.get(key).filter(|_| start == Start::New) {
             // A waiter leaves a key to the waiters before it, unless it claims: idle entries have no queue.
             _ if skipped.get(place) == Some(&true) && asked.claims_after_ms.is_none() => None,
-            Some(&Some(last)) if dialect.is_8() => Some(Start::Behind(last)),
+            Some(&Some(last)) if dialect.probed("same_stream").is_8() => Some(Start::Behind(last)),
             Some(_) => None,
             None => Some(start),
         };
@@ -338,7 +338,10 @@ fn read(job: &mut Job<'_>) -> Result<(), Stop> {
         len => insert(out, front, |head| header(head, NAMED, len)),
     }
     room.check(out)?;
-    for (key, shown) in all.iter().filter(|(_, shown)| has_group && (dialect.is_8() || shown.is_answered())) {
+    for (key, shown) in all
+        .iter()
+        .filter(|(_, shown)| has_group && (dialect.probed("empty_read").is_8() || shown.is_answered()))
+    {
         asked.deliver(job.write()?.0, (db, key), shown);
     }
     Ok(())

@@ -25,7 +25,8 @@ impl<'a> Payload<'a> {
         let (summed, sum) = bytes.split_last_chunk().ok_or(WRONG)?;
         let (body, version) = summed.split_last_chunk().ok_or(WRONG)?;
         let version = u16::from_le_bytes(*version);
-        let is_taken = dialect.is_8() || matches!(version, 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
+        let is_taken = dialect.probed("payload_version").is_8()
+            || matches!(version, 0..=codes::VERSION_MAX | codes::VERSION_VALKEY);
         (is_taken && checksum(summed) == u64::from_le_bytes(*sum))
             .then_some(Payload(body, version))
             .ok_or(WRONG)

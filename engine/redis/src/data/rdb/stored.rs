@@ -32,7 +32,7 @@ impl Element<'_> {
     /// Refuses an element that is too long to be stored in a dialect.
     pub fn check(&self, dialect: Dialect) -> Result<(), RdbError> {
         let words = match *self {
-            Element::String(_) if dialect.is_8() => &[],
+            Element::String(_) if dialect.probed("restored_string").is_8() => &[],
             Element::String(text)
             | Element::Item(text)
             | Element::Member(text)
@@ -46,7 +46,8 @@ impl Element<'_> {
         };
         if words.iter().any(|word| word.len() > VALUE_BYTES_MAX) || crate::base::args::element(words).is_err()
         {
-            let what = if dialect.is_8() { "an element" } else { "a string or an element" };
+            let what =
+                if dialect.probed("long_element").is_8() { "an element" } else { "a string or an element" };
             return Err(RdbError::Unsupported(format!("{what} of more than {} MiB", VALUE_BYTES_MAX >> 20)));
         }
         Ok(())
@@ -195,12 +196,12 @@ pub(crate) struct Checked<'a> {
 impl<'a> Checked<'a> {
     pub(crate) fn new(payload: Payload<'a>, dialect: Dialect, limits: Limits) -> Result<Checked<'a>, Stop> {
         let too_new = || RdbError::Unsupported("a hash field with a time to live".to_owned());
-        if !dialect.is_8() && payload.code() == Some(codes::HASH_TTLS_VALKEY) {
+        if !dialect.probed("valkey_hash").is_8() && payload.code() == Some(codes::HASH_TTLS_VALKEY) {
             return Err(too_new().into());
         }
         let (mut checked, mut bytes) = (None, 0);
         let memory_bytes = usize::try_from(limits.memory_bytes).unwrap_or(usize::MAX);
-        let (bytes_max, string_bytes_max) = match dialect {
+        let (bytes_max, string_bytes_max) = match dialect.probed("restored_bytes") {
             Dialect::Redis7 => (RESTORED_BYTES_MAX, PACKED_BYTES_MAX),
             Dialect::Redis8 => (memory_bytes, STRING_BYTES_MAX.min(memory_bytes)),
         };
@@ -217,7 +218,7 @@ impl<'a> Checked<'a> {
                 )));
             }
             match element {
-                Element::Field(.., Some(_)) if !dialect.is_8() => Err(too_new()),
+                Element::Field(.., Some(_)) if !dialect.probed("field_deadline").is_8() => Err(too_new()),
                 _ => element.check(dialect),
             }
         })?;
@@ -226,7 +227,11 @@ impl<'a> Checked<'a> {
 
     fn each(&self, mut take: impl FnMut(Element<'_>)) {
         let read = self.payload.value::<RdbError>(&mut |element| {
-            take(if self.dialect.is_8() { element } else { element.without_active_time() });
+            take(if self.dialect.probed("restored_time").is_8() {
+                element
+            } else {
+                element.without_active_time()
+            });
             Ok(())
         });
         read.expect("it was read before");

@@ -175,7 +175,7 @@ impl Hash {
         count: usize,
         dialect: Dialect,
     ) -> (u64, Vec<Pair<'a>>) {
-        let long = dialect.is_8().then(|| self.fields.scan_long(cursor, count)).flatten();
+        let long = dialect.probed("long_scan").is_8().then(|| self.fields.scan_long(cursor, count)).flatten();
         let (next, mut found) =
             long.unwrap_or_else(|| self.fields.scan(self.extent.reader(parts), cursor, count));
         found.retain(|(field, _)| !self.has_expired(parts, field));

@@ -190,7 +190,7 @@ pub(crate) struct Ends {
 impl Ends {
     /// Whether XDEL may have left a gap at or behind an id.
     fn has_gap_from(&self, id: StreamId) -> bool {
-        let counts = self.dialect.is_8() || self.first <= self.gap;
+        let counts = self.dialect.probed("gap").is_8() || self.first <= self.gap;
         self.len > 0 && self.gap != StreamId::MIN && id <= self.gap && counts
     }
 
@@ -205,7 +205,7 @@ impl Ends {
 
     /// How many entries a group has read once it is given its next one, `id`.
     pub(crate) fn read_with(&self, group: &ConsumerGroup, id: StreamId) -> Option<u64> {
-        let counts_on = match self.dialect {
+        let counts_on = match self.dialect.probed("read_count") {
             Dialect::Redis7 => !self.has_gap_from(id),
             Dialect::Redis8 => group.last_id >= self.first && !self.has_gap_from(group.last_id),
         };
@@ -215,7 +215,7 @@ impl Ends {
 
     /// How many entries a group has still to read, if that is known.
     pub(crate) fn lag(&self, group: &ConsumerGroup) -> Option<i128> {
-        if self.dialect.is_8() && (self.len == 0 || group.last_id.max(self.gap) < self.first) {
+        if self.dialect.probed("lag").is_8() && (self.len == 0 || group.last_id.max(self.gap) < self.first) {
             return Some(self.len.into());
         }
         let read = group.entries_read.filter(|_| self.added > 0 && !self.has_gap_from(group.last_id));
