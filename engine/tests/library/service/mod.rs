@@ -2,6 +2,7 @@
 
 mod backend;
 mod clients;
+mod fourth_release;
 mod growing;
 mod guide;
 mod long_work;

@@ -1,7 +1,7 @@
 //! What a `Map` and a `Machine` of release 0.3.0 have stored opens whole. `released/data/make_third.rs` says what that is.
 
 #[path = "../released/data/stock.rs"]
-mod stock;
+pub(super) mod stock;
 
 use std::collections::BTreeMap;
 
