@@ -44,8 +44,7 @@ pub enum Plan<'a> {
     Status(&'a [&'a [u8]]),
     /// CONFIG RESETSTAT: the reply is written; what is counted for INFO starts anew.
     ResetStatistics,
-    /// RINGRAFT SNAPSHOT, BGSAVE and SYNC: every group of this node is to be saved. SYNC then gets the data; the others do not
-    /// wait, and get `OK` unless their reply is written.
+    /// RINGRAFT SNAPSHOT, SAVE, BGSAVE and SYNC: every group of this node is to be saved. No reply is written.
     TakeSnapshots,
     /// RINGRAFT FILES, READ and SNAPSHOT GROUP: this shard's files of a group are asked for; its answer is the reply.
     Files(FilesAsk),
