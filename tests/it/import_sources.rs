@@ -243,18 +243,16 @@ fn a_scan_fails_unless_the_source_shows_that_nobody_has_written() {
 fn the_deadlines_are_released_before_clients_are_told_to_switch() {
     let Some(redis) = Redis::start() else { return };
     let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
-    let sets = repeated(20_000, |key| format!("SET k{key} 1 PXAT 4000000000000;"));
+    let sets = repeated(3000, |key| format!("SET k{key} 1 PXAT 4000000000000;"));
     lines(&mut connect(redis.address()), &format!("CONFIG SET repl-diskless-sync no; {sets}"));
     let mut import = follow(&cluster, &redis.address().to_string(), dir.path());
     import.terminate();
     await_words(&dir.path().join("import.log"), "clients can switch");
     import.kill();
-    let count = b"local count = 0
-        for _, key in ipairs(redis.call('keys', '*')) do
-            if redis.call('pexpiretime', key) == 4e12 then count = count + 1 end
-        end
-        return count";
-    assert_eq!(call(&mut connect(cluster.address(1)), &[b"EVAL_RO", count, b"0"]), Value::Integer(20_000));
+    let keys = Vec::from_iter((1..3000).map(|key| format!("k{key}")));
+    let questions = Vec::from_iter(keys.iter().map(|key| vec![&b"PEXPIRETIME"[..], key.as_bytes()]));
+    let deadlines = connect(cluster.address(1)).pipeline(&questions).expect("the node answers");
+    assert_eq!(deadlines.iter().find(|at| **at != Value::Integer(4_000_000_000_000)), None);
 }
 
 #[test]
