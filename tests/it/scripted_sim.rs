@@ -1341,6 +1341,11 @@ fn writers_wait_for_cold_evictions() {
 }
 
 #[test]
+fn a_split_without_a_log_is_cancelled() {
+    on_many_seeds(full_disks::a_split_without_a_log_is_cancelled);
+}
+
+#[test]
 fn a_split_meets_full_disks() {
     on_many_seeds(full_disks::a_split_meets_full_disks);
 }

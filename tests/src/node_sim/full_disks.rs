@@ -265,6 +265,40 @@ pub fn a_split_meets_full_disks(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// The disks of a quorum fill up just before a split, so its new group finds no room for a log on its shard. The
+/// split is cancelled without that group, and FLUSHALL is taken before and after.
+pub fn a_split_without_a_log_is_cancelled(mut random: Rng, trace: Trace) {
+    let by_files = random.bool();
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.links.lost_per_mille, profile.segment_bytes, profile.shards) = (0, SEGMENT_BYTES, 2);
+        (profile.spanning_clients, profile.regroups, profile.extracts_all) = (1, true, by_files);
+    });
+    script.until_done(0, "HDEL h f");
+    let mut keys = fill(&mut script, 0, 30);
+    script.pass(1_000_000);
+    // The leader of group 0 would refuse the split for its own disk.
+    let others = Vec::from_iter((0..3).filter(|machine| !script.leads_members(*machine)));
+    let full = Vec::from_iter(others.iter().map(|machine| script.world.machines[*machine].disks[1].clone()));
+    full.iter().for_each(|disk| disk.set_capacity(Some(disk.used_bytes())));
+    super::moving_scripts::begin(&mut script, "SPLIT 8000");
+    script.pass(random.u64(1_000_000..15_000_000));
+    script.claim(script.world.table_unrest().is_some(), "the split has ended on full disks");
+    if random.bool() {
+        remove(&mut script, 3, "FLUSHALL");
+        keys = 0;
+    }
+    script.until_done(0, "RINGRAFT GROUP CANCEL 1");
+    script.wait("the end of the split", |script| script.world.table().is_some_and(|it| it.order.is_none()));
+    claim_keys(&mut script, keys);
+    remove(&mut script, 3, "FLUSHALL");
+    full.iter().for_each(|disk| disk.set_capacity(None));
+    script.pass(15_000_000);
+    script.put(0, "after", "yes");
+    super::moving_scripts::regroup(&mut script, "SPLIT 8000");
+    claim_keys(&mut script, 1);
+    script.end();
+}
+
 /// Repeats a removal until it is taken. A failure lists the files that hold the room.
 fn remove(script: &mut Script, nodes: usize, line: &str) {
     for _ in 0..30 {

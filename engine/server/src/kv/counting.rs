@@ -251,7 +251,6 @@ impl Kv {
 
     fn keeps_counts_exact(&self) -> bool {
         self.tuning.now_ms < self.counting.exact_until_ms.get()
-            && !runtime::mutant!("count.writes_stay_blind")
     }
 
     /// Whether [`with_counts`](Self::with_counts) gives exact numbers.
