@@ -43,6 +43,11 @@ impl Raft {
         }
     }
 
+    /// Has a sole voter that has just started wait for [`Raft::campaign`], and not elect itself.
+    pub fn hold_election(&mut self) {
+        self.election_deadline = crate::Time::NEVER;
+    }
+
     pub(crate) fn reset_election_deadline(&mut self) {
         let (min, max) = (self.settings.election_timeout_min, self.settings.election_timeout_max);
         let (min, max) = match self.haste {

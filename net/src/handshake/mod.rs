@@ -35,8 +35,8 @@ pub enum Kind {
     Raft,
     /// One snapshot; the sender calls.
     Snapshot,
-    /// As `Raft`, from a node that runs on a copy of its data directory. Only another copy takes such a call: the
-    /// original may still run.
+    /// As `Raft`, from a node that runs on a copy of its data directory. Only another copy takes such a call:
+    /// the original may still run.
     RaftOfCopy,
 }
 

@@ -179,7 +179,7 @@ fn what_is_no_message_is_named() {
         (with(12, 0), 12, HandshakeFault::Length(0)),
         (with(12, 97), 12, HandshakeFault::Length(97)),
         (with(12, 40_976), 12, HandshakeFault::Length(40_976)),
-        (with(16, 2), 16, HandshakeFault::Value("the purpose")),
+        (with(16, 3), 16, HandshakeFault::Value("the purpose")),
         (with(76, 300), 76, HandshakeFault::Value("the client address")),
         (with(76, 19), 78, HandshakeFault::Short("the client address")),
     ];

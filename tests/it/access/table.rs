@@ -14,7 +14,7 @@ use super::{PATIENCE, shown};
 const GUIDE: &str = include_str!("../../../docs/guide/security.md");
 
 /// The tools that connect to no cluster of others.
-const LOCAL_TOOLS: [&str; 7] = ["completions", "demo", "dev", "doctor", "help", "log", "man"];
+const LOCAL_TOOLS: [&str; 8] = ["completions", "confirm-copy", "demo", "dev", "doctor", "help", "log", "man"];
 
 /// The words by which a node or a tool refuses a login or a right.
 const DENIALS: [&str; 5] =

@@ -162,8 +162,8 @@ impl<D: Disk> Shard<D> {
                     self.turn.settings.resharded_after,
                 ) {
                     tracing::error!(shard = self.turn.shard, peer = %self.peers.peer(link).node, "this data directory is an older copy: it lacks writes that this node has acknowledged. Its replicas do not vote until they have recovered from their peers");
-                    // Without a batch the proof comes from the peer's disk, which may be a later snapshot of a cluster
-                    // that has gone back whole.
+                    // Without a batch the proof comes from the peer's disk, which may be a later snapshot of
+                    // a cluster that has gone back whole.
                     match durable {
                         0 => self.groups.become_copy(&mut self.turn, &mut self.log),
                         _ => self.groups.roll_back(&mut self.turn, &mut self.log),

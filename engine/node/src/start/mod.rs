@@ -105,8 +105,9 @@ impl Prepared {
     }
 }
 
-/// The trust that a node starts with. A sole founder may have lost its disk, and the copy of a single node may be older than its
-/// peers. If other hosts can reach such a node at `peer`, it first waits for their calls.
+/// The trust that a node starts with. A sole founder may have lost its disk, and the copy of a single node
+/// may be older than its peers. If other hosts can reach such a node at `peer`, it first waits for their
+/// calls.
 fn first_trust(config: &Config, data_dir: &DataDir, peer: SocketAddr) -> Trust {
     let is_in_doubt = match data_dir.identity().cluster {
         None => config.options.cluster.len() == 1,

@@ -165,7 +165,7 @@ pub(crate) struct Groups {
     /// The replicas recover from a [rollback].
     is_rolled_back: bool,
     /// The hashes of other nodes' replicas, while some replica differs.
-    witnesses: Vec<auditing::Witness>,
+    witnesses: Vec<auditing::PeerHashes>,
     /// A copy until the replicas have recovered.
     provenance: crate::data_dir::Provenance,
     /// The last batch that marks groups without a replica as recovering.
