@@ -337,6 +337,9 @@ fn count_keys(targets: &[SocketAddr]) -> Result<u64, Failure> {
         for target in targets {
             match count_by(*target) {
                 Ok(keys) => return Ok(keys),
+                Err(ClientError::Refused(words)) if words.starts_with("NOPERM") => {
+                    return Err(Failure::failed(format!("the keys cannot be counted: {words}")));
+                }
                 Err(error) => reasons.push(format!("{target}: {error}")),
             }
         }
