@@ -38,10 +38,11 @@ enum Probe {
 
 use Probe::{Command, Files, Join, Page, Sentinel, Tool};
 
-/// The probes, by the first cell of their row. Their arguments leave the cluster as it is.
+/// The probes, by the first cell of their row. All but the last leave the cluster as it is.
 const PROBES: &[(&str, Probe)] = &[
     ("client port: `GET shop:1`", Command("GET shop:1")),
     ("client port: `GET payroll:1`", Command("GET payroll:1")),
+    ("client port: `SAVE`", Command("SAVE")),
     ("client port: `SYNC`", Command("SYNC")),
     ("Sentinel port: `SENTINEL MASTERS`", Sentinel("SENTINEL MASTERS")),
     ("Sentinel port: `GET shop:1`", Sentinel("GET shop:1")),
@@ -83,7 +84,6 @@ const PROBES: &[(&str, Probe)] = &[
     ("`ringraft balance`", Tool("balance off")),
     ("`ringraft bench`", Tool("bench -n 1 --command 'GET payroll:1'")),
     ("`ringraft export`", Tool("export --for redis --out $(mktemp -d)/out.rdb")),
-    ("`ringraft group`", Tool("group cancel 1")),
     ("`ringraft import`", Tool("import saved.rdb --into-existing")),
     ("`ringraft member add`", Tool("member add 1=$PEER")),
     ("`ringraft member` with another verb", Tool("member ls")),
@@ -94,6 +94,7 @@ const PROBES: &[(&str, Probe)] = &[
     ("`ringraft status`", Tool("status")),
     ("`ringraft transfer`", Tool("transfer --group 1 --to 1")),
     ("`ringraft upgrade --to`", Tool("upgrade --to 5")),
+    ("`ringraft group split`", Tool("group split 1")),
 ];
 
 /// A column of the table: a user, whose password is its name twice.
@@ -122,7 +123,9 @@ fn table(heading: &str) -> Vec<Vec<String>> {
 
 /// `Ok` if nothing in `said` denies a right. Either way it has what was said.
 fn judged(said: String) -> Result<String, String> {
-    if DENIALS.iter().any(|words| said.contains(words)) { Err(said) } else { Ok(said) }
+    // A backup is whole without the right to record its time.
+    let mut lines = said.lines().filter(|line| !line.contains("metrics do not show this backup"));
+    if lines.any(|line| DENIALS.iter().any(|words| line.contains(words))) { Err(said) } else { Ok(said) }
 }
 
 fn command(address: SocketAddr, login: Login<'_>, line: &str) -> String {
