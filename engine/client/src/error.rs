@@ -132,14 +132,15 @@ impl QueryError {
 #[non_exhaustive]
 pub enum WatchError {
     /// A group keeps its last 65,536 entries with changes, or 64 MiB of them, unless a map [has another bound](crate::Map::set_history).
-    /// A restore forgets them all. Ask for the present revision, read what there is, and watch after that revision.
+    /// A restore forgets them all. Ask for the present revision, read what there is, and watch after that
+    /// revision.
     #[error("what changed up to revision {from} is not known any more")]
     TooOld {
         /// The first revision that one can watch after.
         from: u64,
     },
-    /// The watch was to begin after a revision that the group has not reached, and would have left out the changes up to
-    /// it. Go on as after [`WatchError::TooOld`].
+    /// The watch was to begin after a revision that the group has not reached, and would have left out the
+    /// changes up to it. Go on as after [`WatchError::TooOld`].
     #[error("the revision to watch after is still to come: the present one is {present}")]
     StillToCome {
         /// The highest revision so far.

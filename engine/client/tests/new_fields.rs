@@ -7,7 +7,8 @@ use ringraft_client::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Version `V` of a machine that returns its commands and queries of the type `C`. Version 1 had the type `O`.
+/// Version `V` of a machine that returns its commands and queries of the type `C`. Version 1 had the type
+/// `O`.
 struct Echo<C, O, const V: u32>(PhantomData<fn() -> (C, O)>);
 
 impl<C, O, const V: u32> Machine for Echo<C, O, V>

@@ -14,8 +14,9 @@ use crate::state::{Footprint, NotYet, Past, Span, Tx, View};
 pub trait Machine: 'static {
     /// The machine's name. Data directories, nodes and handles of another name are refused.
     const NAME: &'static str;
-    /// The version of the machine's commands and their effects. Raise it by one when either changes, and implement
-    /// [`Machine::older`]. It comes into force with `Engine::raise_version`; until then nodes can go back.
+    /// The version of the machine's commands and their effects. Raise it by one when either changes, and
+    /// implement [`Machine::older`]. It comes into force with `Engine::raise_version`; until then nodes can
+    /// go back.
     const VERSION: u32 = 1;
     /// The prefix of the keys that watches see, the same in all versions. Their changes are stored a second time, as history;
     /// `None` saves that work.
@@ -27,8 +28,8 @@ pub trait Machine: 'static {
     #[doc(hidden)]
     const CHORES: Option<&'static [u8]> = None;
 
-    /// The type of commands. A command that the version in force cannot read, or would read without the value of
-    /// a field, is refused before it enters the log.
+    /// The type of commands. A command that the version in force cannot read, or would read without the value
+    /// of a field, is refused before it enters the log.
     type Command: Serialize + DeserializeOwned;
     /// The reply to a command.
     type Reply: Serialize + DeserializeOwned;

@@ -128,7 +128,8 @@ pub(crate) struct Watcher<M> {
     handle: Handle<M>,
     prefix: Vec<u8>,
     notes: Subscription,
-    /// The revision after which it has begun. The first note is a gap, so a leader checks it before any event.
+    /// The revision after which it has begun. The first note is a gap, so a leader checks it before any
+    /// event.
     after: u64,
     /// All changes up to this revision are given out, or `ready`.
     seen: u64,

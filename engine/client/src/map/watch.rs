@@ -37,7 +37,8 @@ pub struct Watch {
 struct Seen {
     /// All up to this revision.
     revision: AtomicU64,
-    /// The revision after which the watch has begun, until [`Watch::changes`] has seen the map reach it. Then 0.
+    /// The revision after which the watch has begun, until [`Watch::changes`] has seen the map reach it. Then
+    /// 0.
     unchecked: AtomicU64,
     /// Once a growing map has split: those of each key up to its own.
     marks: Mutex<Marks>,
@@ -94,8 +95,9 @@ impl Seen {
 }
 
 impl Map {
-    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. A revision that is still to come
-    /// gives [`MapError::StillToCome`]. In a map that is spread and does not grow, the prefix must lie within one range.
+    /// Watches the keys with a prefix after a [revision](Map::revision); 0: from the beginning. A revision
+    /// that is still to come gives [`MapError::StillToCome`]. In a map that is spread and does not grow, the
+    /// prefix must lie within one range.
     pub fn watch(&self, prefix: impl Into<Vec<u8>>, after: u64) -> Watch {
         let prefix = prefix.into();
         // A range that begins within the prefix parts its keys.

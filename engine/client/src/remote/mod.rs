@@ -30,8 +30,8 @@ use wire::Greeting;
 /// A connection to a cluster whose nodes have a client address. It has a thread of its own, works on any executor, and is cheap
 /// to clone. Its handles keep it alive.
 ///
-/// When its node fails it turns to another one, and sends its calls again: each command of a machine is still applied once and
-/// in the order of the calls, and watches miss nothing.
+/// When its node fails it turns to another one, and sends its calls again: each command of a machine is still
+/// applied once and in the order of the calls, and watches miss nothing.
 ///
 /// For a growing map it also connects to the leader of each range that it uses, with one more thread for each such node. The same holds
 /// when one of those fails.

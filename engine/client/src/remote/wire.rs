@@ -23,7 +23,8 @@ pub const WATCHES_MAX: usize = 1 << 17;
 /// The bytes of a packet before its body.
 pub const HEAD_BYTES: usize = 17;
 
-/// The bit in a node's *abilities* which says that it takes [numbered](machine::call::request::Place) commands.
+/// The bit in a node's *abilities* which says that it takes [numbered](machine::call::request::Place)
+/// commands.
 pub const TAKES_NUMBERED: u64 = 1;
 
 /// The kind of a packet.

@@ -61,7 +61,8 @@ struct Head {
     unix_ms: u64,
     /// The highest version of an entry. `None`: all entries so far are postcard, and nothing below is in use.
     version: Option<u32>,
-    /// The index of the last entry plus `jump`. A range of a growing map has [the revision](next_revision) of its last command instead.
+    /// The index of the last entry plus `jump`. A range of a growing map has [the revision](next_revision) of
+    /// its last command instead.
     revision: u64,
     /// The distance by which [restores](restoring) have moved the revisions ahead of the indexes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -240,7 +241,8 @@ impl<M: Machine> Runner<M> {
         versions::objection::<M>(self.version(versions), self.in_force(versions))
     }
 
-    /// Checks on a leader that every replica will be able to read a write whole. Returns whether it only takes data away.
+    /// Checks on a leader that every replica will be able to read a write whole. Returns whether it only
+    /// takes data away.
     ///
     /// # Errors
     /// The reason why the write is refused.

@@ -1,6 +1,6 @@
-//! The entry of a restore. The cluster that the data comes from may have gone on after its backup, and programs
-//! may remember the revisions of those lost changes. So the restored group counts on from above them, and
-//! forgets its history: a watch from any earlier revision learns that it must read anew.
+//! The entry of a restore. The cluster that the data comes from may have gone on after its backup, and
+//! programs may remember the revisions of those lost changes. So the restored group counts on from above
+//! them, and forgets its history: a watch from any earlier revision learns that it must read anew.
 
 use super::history::Tail;
 use super::{Effect, Runner, Versions};

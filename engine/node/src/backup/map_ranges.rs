@@ -97,8 +97,9 @@ impl Outline {
     }
 }
 
-/// Refuses the files in `dir` if they were saved as a spread map while its groups [became ranges](crate::moves::adopt).
-/// Until they do, a map whose boundaries are stated is saved and restored as any spread map.
+/// Refuses the files in `dir` if they were saved as a spread map while its groups [became
+/// ranges](crate::moves::adopt). Until they do, a map whose boundaries are stated is saved and restored as
+/// any spread map.
 ///
 /// # Errors
 /// [`BackupError::Unavailable`] for that, or the error of a file.

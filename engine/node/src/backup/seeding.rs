@@ -1,5 +1,6 @@
 //! Makes the data directory of a new cluster's only node from a [`Source`]. It needs no machine: the files are copied, and the
-//! entries keep their indexes, so they have the same effects again. An entry behind them raises the revisions.
+//! entries keep their indexes, so they have the same effects again. An entry behind them raises the
+//! revisions.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;

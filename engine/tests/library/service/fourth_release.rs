@@ -1,4 +1,5 @@
-//! What the library of release 0.4.0 has stored opens whole. `released/data/make_fourth.rs` says what that is.
+//! What the library of release 0.4.0 has stored opens whole. `released/data/make_fourth.rs` says what that
+//! is.
 
 #[path = "../released/data/listing.rs"]
 mod listing;
@@ -14,8 +15,8 @@ use super::*;
 use listing::{line, listing};
 use tally::Tally;
 
-/// Opens the three nodes of a folder at their own level, and again at the newest. `check` gets each node while
-/// it leads all groups. Returns the nodes.
+/// Opens the three nodes of a folder at their own level, and again at the newest. `check` gets each node
+/// while it leads all groups. Returns the nodes.
 fn open<S: StateMachine>(
     dir: &Path,
     shards: u16,

@@ -94,7 +94,8 @@ impl Programs {
         tries.find(|result| !result.as_ref().is_err_and(is_open)).unwrap_or(Err(ProposeError::Dead))
     }
 
-    /// Adds 10, and under version 2 a tip of 1. Version 1 does not know tips, and must refuse one. Returns the entry.
+    /// Adds 10, and under version 2 a tip of 1. Version 1 does not know tips, and must refuse one. Returns
+    /// the entry.
     fn add(&mut self, machine: usize, version: u32, balance: &mut u64) -> Index {
         if version == 1 {
             let reply = self.send(machine, &NewCommand::Add { tip: 1, amount: 10 });

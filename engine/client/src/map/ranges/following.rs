@@ -39,7 +39,8 @@ pub(in crate::map) fn follow(
                     Err(WatchError::Read(QueryError::SeveralRanges)) => {
                         marks.raise(&Span::ALL, watcher.seen())
                     }
-                    // The home has answered for the keys of locks, and the revision may be that of another range.
+                    // The home has answered for the keys of locks, and the revision may be that of another
+                    // range.
                     Err(WatchError::StillToCome { .. }) if Router::has_grown(map.group()) => {}
                     next => break next.map(|event| (event, None)),
                 },

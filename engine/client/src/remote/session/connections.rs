@@ -47,7 +47,8 @@ impl Outbox {
     }
 }
 
-/// The way to one range. Its writes change their connection only when none is open, so that none arrives early.
+/// The way to one range. Its writes change their connection only when none is open, so that none arrives
+/// early.
 #[derive(Default)]
 struct Course {
     /// The connection of its leader, and that of its open writes.

@@ -11,13 +11,13 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `dated` | a map that began at level 4 |
-//! | `upgraded` | the map of release 0.2.0, written further at levels 3 and 4. It still has its lists of changed keys. |
+//! | `upgraded` | the map of release 0.2.0 with its lists of changed keys, written on at levels 3 and 4 |
 //! | `grown` | a map after two splits and a merge, amid a third split |
 //! | `stock` | a `Machine` at its second version, with timers and ids |
 //! | `tally` | a `StateMachine` whose saves have only changes |
 //!
-//! A map's `keys` lists all that it holds, but for the key of a lease that has ended since. Its `history` has a
-//! revision, and then the changes under `key/` after that revision.
+//! A map's `keys` lists all that it holds, but for the key of a lease that has ended since. Its `history` has
+//! a revision, and then the changes under `key/` after that revision.
 
 mod listing;
 mod stock;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringraft::{Applied, EntryId, Frozen, IsDeleted, Progress, RestoreError, SaveSink, StateMachine};
 
-/// A count for each name. `+name` raises it, and `-name` deletes it. A save has only the names that have changed.
+/// A count for each name. `+name` raises it, and `-name` deletes it. A save has only the names that have
+/// changed.
 #[derive(Default)]
 pub struct Tally {
     counts: BTreeMap<Vec<u8>, u8>,

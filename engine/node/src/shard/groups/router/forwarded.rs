@@ -12,8 +12,8 @@
 //! A [guest](super::guest) learns the same by an inquiry at the leader.
 //!
 //! One connection's requests take effect in the order sent. So nothing more is forwarded while one is in doubt or has come back,
-//! and a request is not sent again once a later one of its connection has taken effect. The writes of a program's handles count as
-//! those of one connection.
+//! and a request is not sent again once a later one of its connection has taken effect. The writes of a
+//! program's handles count as those of one connection.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -69,7 +69,8 @@ enum Sender {
 }
 
 impl Sender {
-    /// A program's reads have none, since the write that has passed such a read is often that of another thread.
+    /// A program's reads have none, since the write that has passed such a read is often that of another
+    /// thread.
     fn of(head: &RequestHead) -> Option<Sender> {
         match head.reply_to {
             ReplyTo::Handle { .. } => head.kind.may_write().then_some(Sender::Program),
@@ -591,7 +592,8 @@ mod tests {
             let head = RequestHead::new(GroupId(1), kind, to, Time(number.into()));
             forwarded.push(IDENTIFIED, (number.into(), &[number]), head, (0, Index::ZERO));
         }
-        // The leader has refused the first write and appended the second, and has died before it could answer.
+        // The leader has refused the first write and appended the second, and has died before it could
+        // answer.
         (0..4).for_each(|sequence| assert!(forwarded.handle_silence(sequence, Silence::Lost).is_none()));
         forwarded.claim(2);
         assert_eq!(settled(&mut forwarded, 5, 9), (vec![0, 3], vec![1]));
