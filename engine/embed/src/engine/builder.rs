@@ -96,8 +96,8 @@ impl Builder {
         self
     }
 
-    /// The password of the client port and the pages. The cluster keeps the first one that a node gives it, until
-    /// that node starts with another.
+    /// The password of the client port and the pages. The cluster keeps the first one that a node gives it,
+    /// until that node starts with another.
     #[must_use]
     pub fn password(mut self, password: impl Into<String>) -> Builder {
         self.config.options.password = self.checked("the password", Secret::new(password));

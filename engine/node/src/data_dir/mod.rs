@@ -14,6 +14,8 @@
 //! DIR/held                         entries that groups have stopped at, or step over (members::skips)
 //! DIR/restored                     only if it is made from a backup: whether that has ended
 //! DIR/peers                        whether other nodes have the data, once that has changed
+//! DIR/passwords                    the cluster's users and settings, for the next start
+//! DIR/given-passwords              the digests of the passwords that the node was last started with
 //! DIR/seen                         the newest start of each peer
 //! DIR/groups                       the table of groups, from the first split or merge on
 //! DIR/shards-N                     only while the node changes to N shards: the new ones
