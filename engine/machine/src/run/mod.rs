@@ -224,13 +224,15 @@ impl<M: Machine> Runner<M> {
         self.audit.differs_at
     }
 
-    /// The running hash of its writes behind some entries, by their indexes. `applied` is the last entry that was applied.
+    /// The running hash of its writes behind some entries, by their indexes. `applied` is the last entry that
+    /// was applied.
     #[doc(hidden)]
     pub fn hashes(&self, applied: u64) -> Vec<(u64, u32)> {
         self.audit.hashes(applied)
     }
 
-    /// Forgets a difference, because a quorum has the same hash as this replica: it was the leader that differed.
+    /// Forgets a difference, because a quorum has the same hash as this replica: it was the leader that
+    /// differed.
     #[doc(hidden)]
     pub fn forget_difference(&mut self) {
         self.audit.differs_at = None;

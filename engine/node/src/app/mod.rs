@@ -78,12 +78,14 @@ pub trait App: Storage + 'static {
         None
     }
 
-    /// The running hash of its writes behind some entries, if it keeps one. `applied` is the last entry that was applied.
+    /// The running hash of its writes behind some entries, if it keeps one. `applied` is the last entry that
+    /// was applied.
     fn hashes(&self, _applied: u64) -> Vec<(u64, u32)> {
         Vec::new()
     }
 
-    /// Forgets that its writes [differ](Counts::differs_at) from its leader's, because a quorum has the same ones.
+    /// Forgets that its writes [differ](Counts::differs_at) from its leader's, because a quorum has the same
+    /// ones.
     fn forget_difference(&mut self) {}
 
     /// Its locks, if transactions can span its group and others.

@@ -198,7 +198,8 @@ pub fn an_old_program_joins_as_a_guest(mut random: Rng, trace: Trace) {
     programs.script.claim(is_guest && reason.contains("this node runs version 1: update it"), &reason);
 }
 
-/// A replica that writes something else stops and names that entry, whether it follows or leads. The others go on.
+/// A replica that writes something else stops and names that entry, whether it follows or leads. The others
+/// go on.
 pub fn a_replica_differs(mut random: Rng, trace: Trace) {
     let (mut programs, mut balance) = (Programs::begin(&mut random, trace, FIRST), 0);
     programs.restart(2, program::<Account<OldCommand, 1, 1, 1>>);
