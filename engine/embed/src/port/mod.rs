@@ -90,8 +90,9 @@ impl Port {
         });
     }
 
-    /// Has the leaders of a growing map push the changes that this node watches as a guest. Until they do, the watchers ask them at each
-    /// tick, as do those of a replica that has stopped or is behind, and of a program's own wrapper of a machine.
+    /// Has the leaders of a growing map push the changes that this node watches as a guest. Until they do,
+    /// the watchers ask them at each tick, as do those of a replica that has stopped or is behind, and of a
+    /// program's own wrapper of a machine.
     fn serve_watchers(&mut self) {
         let lapses = self.asking.directory.lapses();
         for (group, hub) in Vec::from_iter(self.hubs()) {

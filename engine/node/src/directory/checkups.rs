@@ -19,7 +19,7 @@ impl Fitness {
 
     /// Whether leaderships leave the node for a fitter one.
     pub(crate) fn is_avoided(self) -> bool {
-        matches!(self, Fitness::Reluctant | Fitness::Behind) || self.is_sick()
+        self == Fitness::Reluctant || self.is_sick()
     }
 
     /// The same without its details, for comparing nodes.

@@ -85,8 +85,8 @@ pub(crate) struct Checkup {
     pub(crate) is_scanned: bool,
 }
 
-/// How well a node could lead and serve. Up to `Away` they go from the best to the worst, and [`Fitness::grade`]
-/// ranks the later ones.
+/// How well a node could lead and serve. Up to `Away` they go from the best to the worst, and
+/// [`Fitness::grade`] ranks the later ones.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     Well,

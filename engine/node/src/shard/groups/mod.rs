@@ -12,6 +12,7 @@
 pub(super) mod applier;
 mod auditing;
 mod backlog;
+mod delivering;
 mod delivery;
 mod group;
 mod healing;

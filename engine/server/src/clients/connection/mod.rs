@@ -624,7 +624,7 @@ impl Connection {
 
     /// Sends the ready replies, one send at a time, and pauses or resumes reading.
     pub(crate) fn flush(&mut self, now: Time, actions: &mut Vec<Action>) {
-        if !self.notice_wait.holds_replies() || self.is_dismissed() {
+        if !self.notice_wait.holds_replies() || self.is_dismissed() || self.is_gone() {
             self.sender.send(now, self.socket, &mut self.out, actions);
         }
         let input_bytes =
