@@ -1,4 +1,4 @@
-//! `ringraft import` of files from servers that the tests cannot run, built here byte by byte, and of spoilt files.
+//! `ringraft import` of spoilt files, and of files from servers that the tests cannot run.
 
 use std::process::Output;
 

@@ -1,4 +1,4 @@
-//! The log of release 0.2.0 that meets each place at which its entries follow Redis 7.0, replayed with mutants.
+//! Replays with mutants a log of release 0.2.0 that meets each place at which its entries follow Redis 7.0.
 
 use redis::rdb::{Element, RdbError, each_element};
 use redis::{Call, Command, Dialect, Keyspace, List, Type};

@@ -1,4 +1,6 @@
-//! The function libraries of a source. Each is first loaded in this process, so a check refuses what a cluster would.
+//! The function libraries of a source.
+//!
+//! Each is first loaded in this process, so a check refuses what a cluster would.
 
 use redis::rdb::{Payload, TrialLibraries};
 

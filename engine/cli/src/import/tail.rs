@@ -1,7 +1,7 @@
 //! Tells a command that was cut off by a crash from one that is malformed.
 //!
-//! The parser waits for more bytes in both cases. Only the first may be left out, since the second can hide the
-//! rest of the file.
+//! The parser waits for more bytes in both cases. Only the first may be left out, since the second can hide
+//! the rest of the file.
 
 const LINE_ENDS: &str = "its lines do not end with CR LF, as after an editor or a transfer in text mode";
 pub(super) const NOT_RESP: &str = "a command is not RESP";

@@ -69,8 +69,8 @@ impl Writers {
     }
 }
 
-/// Asks the source. If that is a ringraft node, it also asks the nodes that it reaches: each takes writes, and
-/// counts only its own clients' commands.
+/// Asks the source. If that is a ringraft node, it also asks the nodes that it reaches: each takes writes,
+/// and counts only its own clients' commands.
 fn infos(server: &Server) -> io::Result<Infos> {
     let mut link = server.connect()?;
     let (own, mut all) = (link.info("all")?, Infos::new());

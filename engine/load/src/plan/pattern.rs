@@ -93,7 +93,7 @@ pub(crate) fn unknown(text: &str) -> Vec<&str> {
     found
 }
 
-/// Whether an [unknown] word is surely meant as a placeholder: one of ours in another case, or of another tool.
+/// Whether an [unknown] word is meant as a placeholder: one of ours in another case, or of another tool.
 pub(super) fn is_misspelt(word: &str) -> bool {
     let word = word.to_ascii_lowercase();
     word.starts_with("__rand") || PLAIN.iter().any(|(name, _)| *name == word)

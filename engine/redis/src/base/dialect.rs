@@ -28,8 +28,8 @@ impl Dialect {
         if self.is_8() { Level::NEWEST } else { Level(2) }
     }
 
-    /// This dialect, at a place where the older one leaves another state. The [mutant](runtime::mutant) of the
-    /// place's name forgets the older one, and the replay of a log of release 0.2 must catch that.
+    /// This dialect, at a place where the older one leaves another state. The [mutant](runtime::mutant) of
+    /// the place's name forgets the older one, and the replay of a log of release 0.2 must catch that.
     #[inline(always)]
     pub(crate) fn probed(self, place: &'static str) -> Dialect {
         if runtime::probe::is_mutant(place) { Dialect::Redis8 } else { self }

@@ -143,8 +143,8 @@ impl<R: Read> File<R> {
         key.layout.read(&mut self.input, &self.templates, sink)
     }
 
-    /// Reads the source to its end, and returns whether that is the checksum of all bytes before it. If so, an
-    /// earlier error is no damage: the file is as its server wrote it.
+    /// Reads the source to its end, and returns whether that is the checksum of all bytes before it. If so,
+    /// an earlier error is no damage: the file is as its server wrote it.
     pub fn is_intact(&mut self) -> bool {
         let source = self.input.source();
         // The checksum of any bytes that are followed by their own checksum is 0.

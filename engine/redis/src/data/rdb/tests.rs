@@ -95,7 +95,7 @@ fn what_cannot_be_stored_is_named() {
     }
 }
 
-/// Values that only the tools read: the version of their data, and their elements or why they cannot be stored.
+/// Values that only the tools read, each with its version, and its elements or why it cannot be stored.
 const EXTENSIONS: &[(u16, &[u8], &str)] = &[
     (12, b"\x16\x02\0\x01a\x011\x09\x01b\x012", "a=1 b=2@9"),
     (12, b"\x17\x0e\x0e\0\0\0\x03\0\x81a\x02\x01\x01\x09\x01\xff", "a=1@9"),

@@ -1,6 +1,7 @@
 //! Reads a value in any of the RDB encodings that RESTORE takes.
 //!
-//! Logs hold payloads, so what this file accepts must not change. Further types are [extensions](super::extensions).
+//! Logs hold payloads, so what this file accepts must not change. Further types are
+//! [extensions](super::extensions).
 
 use std::io::Read;
 use std::num::NonZeroU64;
