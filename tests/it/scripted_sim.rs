@@ -1316,6 +1316,11 @@ fn cold_keys_are_counted_exactly() {
 }
 
 #[test]
+fn a_count_ends_beside_writers() {
+    on_many_seeds(counting_scripts::a_count_ends_beside_writers);
+}
+
+#[test]
 fn a_long_count_holds_up_only_its_connection() {
     on_many_seeds(counting_scripts::a_long_count_holds_up_only_its_connection);
 }

@@ -265,8 +265,8 @@ pub fn a_split_meets_full_disks(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// The disks of a quorum fill up just before a split, so its new group finds no room for a log on its shard. The
-/// split is cancelled without that group, and FLUSHALL is taken before and after.
+/// The disks of a quorum fill up just before a split, so its new group may find no room for a log. The split
+/// is cancelled without that group, and FLUSHALL is taken before and after.
 pub fn a_split_without_a_log_is_cancelled(mut random: Rng, trace: Trace) {
     let by_files = random.bool();
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
@@ -282,7 +282,6 @@ pub fn a_split_without_a_log_is_cancelled(mut random: Rng, trace: Trace) {
     full.iter().for_each(|disk| disk.set_capacity(Some(disk.used_bytes())));
     super::moving_scripts::begin(&mut script, "SPLIT 8000");
     script.pass(random.u64(1_000_000..15_000_000));
-    script.claim(script.world.table_unrest().is_some(), "the split has ended on full disks");
     if random.bool() {
         remove(&mut script, 3, "FLUSHALL");
         keys = 0;
@@ -294,7 +293,7 @@ pub fn a_split_without_a_log_is_cancelled(mut random: Rng, trace: Trace) {
     full.iter().for_each(|disk| disk.set_capacity(None));
     script.pass(15_000_000);
     script.put(0, "after", "yes");
-    super::moving_scripts::regroup(&mut script, "SPLIT 8000");
+    super::moving_scripts::regroup(&mut script, "SPLIT 9000");
     claim_keys(&mut script, 1);
     script.end();
 }

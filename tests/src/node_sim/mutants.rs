@@ -559,7 +559,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("kv.sizes_not_saved", cold_scripts::maxmemory_holds_after_a_start),
     ("count.answers_estimate", counting_scripts::cold_keys_are_counted_exactly),
     ("count.holds_up_group", counting_scripts::a_long_count_holds_up_only_its_connection),
-    ("count.writes_stay_blind", counting_scripts::a_long_count_holds_up_only_its_connection),
+    ("count.writes_stay_blind", counting_scripts::a_count_ends_beside_writers),
     ("expiry.strays_stay", counting_scripts::keys_that_share_a_deadline_expire),
     ("limit.trusts_any_sum", counting_scripts::maxmemory_holds_at_a_node_that_lacks_data),
     ("removals.cold_ones_are_outrun", counting_scripts::writers_wait_for_cold_evictions),

@@ -536,8 +536,8 @@ pub struct Status {
     pub dataset: Dataset,
     /// Its own background work. Even due work yields to a flush when the memtables are full.
     pub maintenance: Maintenance,
-    /// The slices of long work so far that requests have waited for, and whose results outlast a missed block.
-    /// While it grows, a request that misses blocks neither starves nor times out.
+    /// The slices of long work so far that requests have waited for, and whose results outlast a missed
+    /// block. While it grows, a request that misses blocks neither starves nor times out.
     pub awaited_slices: u64,
     /// Whether it has [locks](App::locks). `None`: it never will.
     pub has_locks: Option<bool>,

@@ -1,8 +1,8 @@
 //! The end of a cancelled split whose new group cannot take part, as when its shard has no room for a log.
 //!
-//! Such a group has no slots, so nothing of it is needed. But a step of an earlier leader may still be on its way to
-//! give it some. The source group therefore changes the version of its range alone, under a lock of all of it, which
-//! ends every such step. Only then does the table retire the new group.
+//! Such a group has no slots, so nothing of it is needed. But a step of an earlier leader may still be on its
+//! way to give it some. The source group therefore changes the version of its range alone, under a lock of
+//! all of it, which ends every such step. Only then does the table retire the new group.
 
 use machine::Span;
 use net::level::{Feature, Level};

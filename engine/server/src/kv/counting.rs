@@ -102,7 +102,7 @@ pub(super) struct Counting {
     has_missed_sizes: bool,
     /// No write is blind before this time of the node's clock.
     exact_until_ms: Cell<u64>,
-    /// The slices that have advanced a pass for which a request may wait.
+    /// The slices of the passes for which a request may wait.
     pub(super) awaited_slices: Cell<u64>,
     /// One that a request has finished has the counts, until background work adopts them.
     pass: RefCell<Option<Box<Pass>>>,
@@ -360,7 +360,8 @@ impl Kv {
         }
         (pass.to, pass.patience) = (slice.to, patience);
         // Background work may use the blocks that a request has had loaded, so its slices count too.
-        let is_awaited = slice.to > from && self.keeps_counts_exact();
+        // So do those that come no further, since `patience` bounds their number.
+        let is_awaited = self.keeps_counts_exact();
         self.counting.awaited_slices.update(|slices| slices + u64::from(is_awaited));
         slice.is_cold
     }
