@@ -40,6 +40,9 @@ pub(super) fn run(server: &Server, sink: &mut Sink<'_, '_>) -> Result<(), Failur
     outcome
 }
 
+/// The payload of a key, or the error with which the server has refused to dump that key.
+type Dumped = Result<Vec<u8>, String>;
+
 struct Scan<'s> {
     server: &'s Server,
     link: Link,
@@ -85,8 +88,9 @@ impl<'s> Scan<'s> {
             for key in &keys {
                 let Some((payload, time)) = self.next_value().map_err(lost)? else { continue };
                 let expires_ms = time.map(|time| start_ms.saturating_add(time));
-                let added = sink.add_value((db, key), expires_ms, |take| {
-                    Payload::open(&payload).map_err(|_| DAMAGED)?.any_value(take)
+                let added = sink.add_value((db, key), expires_ms, |take| match &payload {
+                    Ok(payload) => Payload::open(payload).map_err(|_| DAMAGED)?.any_value(take),
+                    Err(why) => Ok(Some(RdbError::Unsupported(format!("a value that DUMP refuses ({why})")))),
                 });
                 added.map_err(|failure| at_key(key, failure))?;
             }
@@ -113,9 +117,12 @@ impl<'s> Scan<'s> {
     }
 
     /// The payload of the next key, and its time if it expires. `None`: the key is gone.
-    fn next_value(&mut self) -> io::Result<Option<(Vec<u8>, Option<u64>)>> {
+    fn next_value(&mut self) -> io::Result<Option<(Dumped, Option<u64>)>> {
         let payload = self.link.reply(|reply| match reply {
-            Reply::Bulk(_) | Reply::Null => Ok(bulk(reply)),
+            Reply::Bulk(_) | Reply::Null => Ok(bulk(reply).map(Ok)),
+            Reply::Error(text) if text.starts_with(b"ERR") && !text.starts_with(b"ERR unknown") => {
+                Ok(Some(Err(String::from_utf8_lossy(text).into_owned())))
+            }
             other => Err(unexpected(other)),
         })??;
         self.link.reply(|reply| match reply {

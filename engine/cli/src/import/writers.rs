@@ -80,6 +80,12 @@ fn infos(server: &Server) -> io::Result<Infos> {
             let address = node.client.as_deref().unwrap_or_default();
             let info = server.neighbour(address).and_then(|other| other.connect()?.info("all"));
             let info = info.map_err(|error| io::Error::other(format!("node {}: {error}", node.id)))?;
+            // Behind a tunnel or a translation of addresses, another server may answer there.
+            if info_field(&info, "ringraft_node") != Some(node.id.to_string().as_str())
+                || info_field(&info, "master_replid") != info_field(&own, "master_replid")
+            {
+                return Err(io::Error::other(format!("node {} is not the server at {address}", node.id)));
+            }
             all.insert(address.to_owned(), info);
         }
     }
