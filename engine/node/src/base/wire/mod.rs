@@ -57,12 +57,13 @@ const _: () =
 /// The running hash of a replica's writes, behind some of its entries.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hashes {
-    /// The first entry at which the replica differs from its leader. Such a replica asks for the receiver's
-    /// hashes.
+    /// The first entry at which the replica differs from its leader.
     pub(crate) differs_at: Option<u64>,
     /// Indexes, each with the hash behind that entry.
     pub(crate) points: Vec<(u64, u32)>,
     pub(crate) group: GroupId,
+    /// The sender asks for the receiver's hashes.
+    pub(crate) is_question: bool,
 }
 
 /// A group's share of the data, as its leader has it. See [`Dataset`](crate::app::Dataset).

@@ -21,6 +21,7 @@ mod holding;
 mod inspection;
 pub(super) mod intake;
 mod leader;
+mod peer_hashes;
 pub(super) mod placer;
 mod removals;
 mod replica;
@@ -166,7 +167,7 @@ pub(crate) struct Groups {
     /// The replicas recover from a [rollback].
     is_rolled_back: bool,
     /// The hashes of other nodes' replicas, while some replica differs.
-    witnesses: Vec<auditing::PeerHashes>,
+    witnesses: Vec<peer_hashes::PeerHashes>,
     /// A copy until the replicas have recovered.
     provenance: crate::data_dir::Provenance,
     /// The last batch that marks groups without a replica as recovering.
