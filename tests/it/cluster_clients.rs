@@ -58,7 +58,7 @@ fn cluster_clients_count_scan_load_and_hear_once() {
     let Some(python) = setting("python-packages", "RINGRAFT_PYTHON") else { return };
     for _ in 0..ATTEMPTS {
         let cluster = start(Options { groups: Some(6), redirect: Redirect::Moved, ..Options::default() });
-        wait_level(&cluster, 4);
+        wait_level(&cluster, ringraft::Level::NEWEST.0);
         // Each node leads group 1 once, and then its preferred leader has it again.
         for id in cluster.ids() {
             soon("a transfer", || {

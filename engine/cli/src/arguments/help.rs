@@ -61,7 +61,7 @@ const EXAMPLES: [(&str, &[&str]); 19] = [
     ("status", &["status --target 10.0.0.1:6101", "status --may-stop 2 --wait 10m"]),
     ("member", &["member ls", "member add 4=10.0.0.4:7101 --wait 10m", "member remove 2 --wait 1h"]),
     ("transfer", &["transfer --group 1 --to 3"]),
-    ("upgrade", &["upgrade", "upgrade --to 4"]),
+    ("upgrade", &["upgrade", "upgrade --to 5"]),
     ("backup", &["backup --out /backup/monday", "backup --out - | gzip > monday.tgz"]),
     (
         "restore",
