@@ -1,6 +1,7 @@
 //! The state that a node's shards share. Each table has a file; this file has the cluster's level and members.
 
 mod alone;
+mod backup_clients;
 pub(crate) mod beats;
 mod calling;
 pub(crate) mod checkups;
@@ -106,6 +107,7 @@ pub struct Directory {
     pub(crate) backing_up: Mutex<()>,
     /// When a backup of this node last asked for files, and when another node last said that one goes on there.
     pub(crate) backup_asked_us: [AtomicU64; 2],
+    pub(crate) backup_clients: backup_clients::BackupClients,
 }
 
 impl Directory {
@@ -148,6 +150,7 @@ impl Directory {
             dead: AtomicBool::new(false),
             backing_up: Default::default(),
             backup_asked_us: Default::default(),
+            backup_clients: Default::default(),
             address_book,
             access,
         }

@@ -61,9 +61,9 @@ impl<D: Disk> Shard<D> {
     fn end_backups(&mut self) {
         let Shard { turn, front, remote_files: remote, .. } = self;
         let is_idle = turn.now >= Time(turn.directory.backup_asked_us[0].load(Relaxed)) + IDLE_MAX;
+        turn.directory.backup_clients.review(turn.shard, |socket| front.has_socket(socket));
         let has_ended = |client: &mut ClientId| {
-            let has_hung_up =
-                client.is_some_and(|(shard, socket)| shard == turn.shard && !front.has_socket(socket));
+            let has_hung_up = client.is_some_and(|client| !turn.directory.backup_clients.has(client));
             (is_idle || has_hung_up) && remote.asked.values().all(|request| request.client != *client)
         };
         if remote.clients.extract_if(.., has_ended).count() == 0 {

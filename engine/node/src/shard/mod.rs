@@ -527,6 +527,9 @@ impl<D: Disk> Shard<D> {
     /// Routes a client's request to the store of the shard that it concerns.
     fn route_store_request(&mut self, request: StoreRequest) {
         let Shard { turn, log, groups, store, .. } = self;
+        if let StoreRequest::Files(FilesRequest { client: Some(client), .. }) = &request {
+            turn.directory.backup_clients.add(*client);
+        }
         match request {
             StoreRequest::CheckpointAll => {
                 store.checkpoint_all(turn, log, groups);

@@ -228,7 +228,11 @@ impl<D: Disk> Backups<D> {
             }
             self.waiting.pop_front().into_iter().for_each(|read| self.start_read(turn, files, read));
         }
-        let is_gone = |asker: &Asker| matches!(*asker, (None, Some((shard, socket))) if shard == turn.shard && !is_connected(socket));
+        let is_gone = |asker: &Asker| match *asker {
+            (None, Some((shard, socket))) if shard == turn.shard => !is_connected(socket),
+            (None, Some(client)) => !turn.directory.backup_clients.has(client),
+            _ => false,
+        };
         let is_expired =
             |held: &Held<D>| turn.now.saturating_sub(held.used) >= IDLE_MAX || is_gone(&held.client);
         runtime::mark!("backup.let_go", self.held.iter().any(is_expired));
