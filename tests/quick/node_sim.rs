@@ -39,6 +39,7 @@ fn named(what: &str) -> BTreeSet<String> {
         "engine/server",
         "engine/redis",
         "engine/cli",
+        "engine/machine",
         "engine/client",
         "engine/embed",
     ] {
