@@ -20,6 +20,7 @@ mod holding;
 #[cfg(feature = "simulation")]
 mod inspection;
 pub(super) mod intake;
+mod killing;
 mod leader;
 mod peer_hashes;
 pub(super) mod placer;

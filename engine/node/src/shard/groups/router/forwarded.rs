@@ -177,7 +177,7 @@ impl Forwarded {
     }
 
     /// The leader that has the requests.
-    pub(super) fn target(&self) -> Option<Target> {
+    pub(crate) fn target(&self) -> Option<Target> {
         self.target
     }
 
