@@ -11,6 +11,7 @@ mod notice_wait;
 pub(super) mod pace;
 pub(super) mod provisional;
 pub(super) mod relocation;
+pub(super) mod replica_wait;
 pub(super) mod replies;
 pub(super) mod reply_room;
 mod sending;
@@ -26,8 +27,6 @@ use raft::{GroupId, Time};
 use redis::LongReply;
 use runtime::{Part, SocketId};
 
-use super::suspended::wait::ReplicaWait;
-use crate::clients::operators::pausing::Awaited;
 use carried::Carried;
 use errors::REFUSED;
 use input::InputBuffer;
@@ -37,6 +36,7 @@ use notice_wait::NoticeWait;
 use pace::Pace;
 use provisional::Standing;
 use redis::{Broadcast, Login, Request, Session};
+use replica_wait::ReplicaWait;
 use replies::ReplyQueue;
 use replies::SavedRead;
 use reply_room::Reservation;
@@ -148,6 +148,15 @@ pub(crate) enum Suspension {
     ChangingSetup,
     /// A committed change on its way to all nodes, with the client's reply.
     AwaitingSetup(Vec<u8>),
+}
+
+/// What a paused command waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The end of CLIENT PAUSE.
+    EndOfPause,
+    /// The size of all keys. The command runs even if its client has left.
+    DatasetSize,
 }
 
 /// How near a connection is to its end. The stage never goes back.
