@@ -1346,8 +1346,8 @@ fn writers_wait_for_cold_evictions() {
 }
 
 #[test]
-fn a_split_without_a_log_is_cancelled() {
-    on_many_seeds(full_disks::a_split_without_a_log_is_cancelled);
+fn a_split_onto_full_disks_is_cancelled() {
+    on_many_seeds(full_disks::a_split_onto_full_disks_is_cancelled);
 }
 
 #[test]

@@ -265,9 +265,9 @@ pub fn a_split_meets_full_disks(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// The disks of a quorum fill up just before a split, so its new group may find no room for a log. The split
-/// is cancelled without that group, and FLUSHALL is taken before and after.
-pub fn a_split_without_a_log_is_cancelled(mut random: Rng, trace: Trace) {
+/// The disks of a quorum fill up on the new group's shard just before a split. The split is cancelled, and
+/// FLUSHALL is taken before and after that.
+pub fn a_split_onto_full_disks_is_cancelled(mut random: Rng, trace: Trace) {
     let by_files = random.bool();
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.links.lost_per_mille, profile.segment_bytes, profile.shards) = (0, SEGMENT_BYTES, 2);
