@@ -294,8 +294,10 @@ impl Session {
         };
         (call.is_under_way, outbox.under_way) = (false, outbox.under_way - 1);
         call.is_in_doubt |= outcome == Outcome::Unknown && call.request.is_write;
+        // A call that has waited behind others has not used up its time when its connection is lost.
+        let since = if outcome == Outcome::Unknown { call.made.max(self.progress) } else { call.made };
         let may_repeat =
-            now.saturating_sub(call.made) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
+            now.saturating_sub(since) < self.timeout && (call.request.is_typed || !call.is_in_doubt);
         let is_typed_write = call.request.is_write && call.request.is_typed;
         let misplaced = Misplaced::decode(body).filter(|_| outcome == Outcome::Done && is_typed_write);
         let (key, mut lane) = (lane_of(&call.request), call.lane(&mut self.lanes));

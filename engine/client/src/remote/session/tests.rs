@@ -194,3 +194,15 @@ fn a_read_that_has_passed_a_write_is_repeated_behind_it() {
     session.handle_answer(NOW, (MAIN, read), Outcome::Done, b"after");
     assert_eq!(answer.wait(), Some((Outcome::Done, b"after".to_vec())));
 }
+
+#[test]
+fn a_write_that_has_waited_behind_others_outlives_its_connection() {
+    let session = &mut session();
+    let [(first, _answer), (second, answer)] = [(); 2].map(|()| call(session, command()));
+    sent(session, MAIN);
+    session.handle_answer(TIMEOUT, (MAIN, first), Outcome::Done, &[]);
+    session.handle_loss(TIMEOUT, MAIN);
+    assert!(!sent(session, MAIN).is_empty());
+    session.handle_answer(TIMEOUT, (MAIN, second), Outcome::Done, &[]);
+    assert_eq!(answer.wait().unwrap().0, Outcome::Done);
+}
