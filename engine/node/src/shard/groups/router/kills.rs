@@ -8,19 +8,9 @@ use std::sync::Arc;
 
 use raft::Time;
 
-use super::{Router, Target};
+use super::{Kill, Router, Target};
 use crate::request::{Kind, Outcome, RequestHead};
 use crate::shard::answers::Answers;
-
-/// The last kill that has found requests of this router at a leader.
-pub(super) struct Kill {
-    /// That leader. `None`: it was this node, which has been deposed.
-    leader: Option<Target>,
-    /// The latest deadline of a request that was made before the kill.
-    deadline: Time,
-    /// The answer of a killed script.
-    answer: Arc<[u8]>,
-}
 
 impl Kill {
     fn covers(&self, head: &RequestHead) -> bool {

@@ -13,6 +13,7 @@ mod kills;
 mod writers;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{EntryId, NodeId, Time};
@@ -57,7 +58,7 @@ pub(crate) struct Router {
     backoff: Option<(NodeId, Time)>,
     guest: Option<Box<Guest>>,
     writers: Writers,
-    kill: Option<kills::Kill>,
+    kill: Option<Kill>,
     /// No request times out before the first, because the group does long work; nor before the second, because it makes progress.
     works_until: Time,
     flows_until: Time,
@@ -80,6 +81,16 @@ pub(crate) enum Gate {
     Open,
     /// Writes of that leadership are in doubt. They may have to be retried before the held requests.
     AwaitsOwnWrites,
+}
+
+/// The last kill of scripts that has found requests of a router at a leader.
+struct Kill {
+    /// That leader. `None`: it was this node, which has been deposed.
+    leader: Option<Target>,
+    /// The latest deadline of a request that was made before the kill.
+    deadline: Time,
+    /// The answer of a killed script.
+    answer: Arc<[u8]>,
 }
 
 impl Router {
