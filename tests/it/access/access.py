@@ -24,11 +24,13 @@ for tls in ({}, {"ssl": True, "ssl_ca_certs": ca}):
 
 # A connection that the server closes ends as TLS wants it: else this read would raise an error.
 context = ssl.create_default_context(cafile=ca)
-with socket.create_connection(("localhost", port)) as plain:
-    with context.wrap_socket(plain, server_hostname="localhost", suppress_ragged_eofs=False) as client:
-        client.sendall(b"QUIT\r\n")
-        answer = b""
-        while part := client.recv(100):
-            answer += part
-        assert answer == b"+OK\r\n", answer
+with (
+    socket.create_connection(("localhost", port)) as plain,
+    context.wrap_socket(plain, server_hostname="localhost", suppress_ragged_eofs=False) as client,
+):
+    client.sendall(b"QUIT\r\n")
+    answer = b""
+    while part := client.recv(100):
+        answer += part
+    assert answer == b"+OK\r\n", answer
 print("all good")
