@@ -85,7 +85,7 @@ pub(crate) enum State {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Poll {
     pub(crate) to_ask: Slots,
-    /// Those of them that are first told that this replica is a [copy](crate::copies).
+    /// The voters in `to_ask` that are first told that this replica is a [copy](crate::copies).
     pub(crate) to_tell: Slots,
     pub(crate) granted: Slots,
     pub(crate) rejected: Slots,

@@ -108,7 +108,7 @@ pub(super) fn delay_messages(script: &mut Script, random: &mut Rng) {
         .slow(|from, to| if machine == if is_inbound { to } else { from } { late_us } else { 0 });
 }
 
-/// With true clocks, keys end exactly on time, whatever delays their group's messages and whichever node leads.
+/// With true clocks, keys end exactly on time, whatever delays the messages and whichever node leads.
 pub fn delays_do_not_move_the_time(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
         (profile.has_true_clocks, profile.links.lost_per_mille) = (true, 0);
@@ -142,8 +142,8 @@ pub fn delays_do_not_move_the_time(mut random: Rng, trace: Trace) {
     script.end();
 }
 
-/// A node starts and reaches only a node whose clock is days behind. What it writes meanwhile does not end when
-/// the third node is back.
+/// A node starts and reaches only a node whose clock is days behind. What it writes meanwhile does not end
+/// when the third node is back.
 pub fn a_bare_quorum_has_a_clock_that_is_days_behind(random: Rng, trace: Trace) {
     let mut script = Script::begin(random, trace, 3, |profile| {
         (profile.has_true_clocks, profile.links.lost_per_mille) = (true, 0);

@@ -9,8 +9,8 @@ use crate::history::{Bytes, printable};
 /// The wall clocks of good machines are off by at most so many milliseconds.
 const OFF_MS_MAX: i64 = 200;
 
-/// How far the time of a cluster with wrong clocks may be from the true one: what the clocks are off, and what
-/// they drift between two comparisons.
+/// How far the time of a cluster with wrong clocks may be from the true one: what the clocks are off, and
+/// what they drift between two comparisons.
 const WRONG_CLOCKS_US: u64 = 2_000_000;
 
 /// What a machine's wall clock shows.

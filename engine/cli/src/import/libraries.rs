@@ -32,7 +32,7 @@ impl Sink<'_, '_> {
             (b"delete", [_, library]) if self.libraries.remove(library) => {
                 self.add_to_all(0, &[b"FUNCTION", b"DELETE", library])
             }
-            // That library was left out.
+            // The import has skipped the library that this command deletes.
             (b"delete", [_, _]) => Ok(()),
             (b"restore", [_, payload, policy @ ..]) => {
                 let codes =

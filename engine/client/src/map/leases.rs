@@ -98,8 +98,8 @@ impl Map {
     }
 }
 
-/// The part of a lease's time on which its holder counts. The rest covers clocks that differ in speed, and the
-/// group's count in whole milliseconds.
+/// The part of a lease's time on which its holder counts. The rest covers clocks that differ in speed, and
+/// the group's count in whole milliseconds.
 fn sure_part(time: Duration) -> Duration {
     time - time / 100 - Duration::from_millis(1)
 }

@@ -44,7 +44,7 @@ pub enum Plan<'a> {
     Status(&'a [&'a [u8]]),
     /// CONFIG RESETSTAT: the reply is written; what is counted for INFO starts anew.
     ResetStatistics,
-    /// RINGRAFT SNAPSHOT, SAVE, BGSAVE and SYNC: every group of this node is to be saved. No reply is written.
+    /// RINGRAFT SNAPSHOT, SAVE, BGSAVE and SYNC: all groups of this node are saved. No reply is written.
     TakeSnapshots,
     /// RINGRAFT FILES, READ and SNAPSHOT GROUP: this shard's files of a group are asked for; its answer is the reply.
     Files(FilesAsk),

@@ -10,14 +10,14 @@ use crate::format::{Format, FormatError, UnknownFields, are_alike};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Fit {
-    /// The same command.
+    /// The older version reads the command that was sent.
     Whole = 1,
     /// Another command, or none.
     Lossy = 2,
 }
 
 impl Fit {
-    /// That of a named command of this program. `None`: the machine does not read the version before its own.
+    /// The fit of a named command of this program. `None`: the machine does not read its previous version.
     pub(super) fn of<M: Machine>(body: &[u8]) -> Option<Fit> {
         let older = (M::VERSION > 1).then(|| M::older(M::VERSION.saturating_sub(1))).flatten()?;
         let encoded = |command: Result<M::Command, FormatError>| {

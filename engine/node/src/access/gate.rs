@@ -12,7 +12,7 @@ pub(super) struct Gate {
     pub(super) peers: PeerRule,
 }
 
-/// Who may connect to the peer ports.
+/// The rule for connections to the peer ports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum PeerRule {
     /// A process of this machine that runs as this node's user, and so could read its data directory.

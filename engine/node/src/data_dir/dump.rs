@@ -14,7 +14,7 @@ pub fn work_dir(dir: &Path) -> PathBuf {
 /// Removes that folder. One that a crash has left may have the room which the node needs.
 ///
 /// # Errors
-/// Those of the file system, unless there is no such folder.
+/// An error of the file system. A missing folder is no error.
 pub fn remove_work_dir(dir: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(work_dir(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

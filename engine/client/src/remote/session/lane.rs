@@ -90,7 +90,7 @@ impl Lane {
         Some(before.map_or(0, |(before, _)| before))
     }
 
-    /// Has a call wait until [`Lane::take_next`] returns it.
+    /// Holds a call until [`Lane::take_next`] returns it.
     pub(super) fn hold(&mut self, id: u64) {
         self.waiting.insert(id);
     }

@@ -123,7 +123,7 @@ impl Groups {
         }
     }
 
-    /// The same for a group of which this node is a guest. It has that from the leader.
+    /// The share of a group of which this node is a guest, as the leader has told it.
     fn share_as_guest(&self, turn: &Turn, group: GroupId, own: Dataset) -> Dataset {
         let Group { router, share, .. } = &self.hosted[group];
         let Some(guest) = router.guest() else { return own };

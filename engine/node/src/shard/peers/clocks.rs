@@ -44,9 +44,9 @@ pub(crate) struct WallTime {
 #[derive(Clone, Copy)]
 struct Sample {
     node: NodeId,
-    /// That clock minus this node's boot clock.
+    /// The sampled clock minus this node's boot clock.
     offset_us: i64,
-    /// That clock minus this node's wall clock.
+    /// The sampled clock minus this node's wall clock.
     skew_us: i64,
     at: Time,
 }

@@ -43,7 +43,7 @@ pub(super) enum Layout {
     Common(u8),
     /// A hash of a candidate of Redis 7.4, with a deadline before each field.
     CandidateHash,
-    /// The same as a listpack.
+    /// A candidate's hash, stored as a listpack.
     CandidatePackedHash,
     /// A hash whose field names stand apart from its values.
     TemplateHash(Names, Values),

@@ -82,12 +82,12 @@ impl NoticeWait {
         Some(groups)
     }
 
-    /// Has the next command wait for a number of groups.
+    /// Holds the next command until a number of groups have delivered their notices.
     pub(crate) fn hold_command(&mut self, groups: usize) {
         self.stage = if groups > 0 { Stage::Command(groups) } else { Stage::Passed };
     }
 
-    /// Has the replies wait for a number of groups.
+    /// Holds the replies until a number of groups have delivered their notices.
     pub(crate) fn hold_replies(&mut self, groups: usize) {
         self.stage = if groups > 0 { Stage::Replies(groups) } else { Stage::Idle };
     }

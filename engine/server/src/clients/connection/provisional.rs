@@ -25,7 +25,7 @@ pub(crate) enum Standing {
     Provisional,
     /// It is provisional, and a command waits until this time.
     Waiting(Time),
-    /// That wait has ended. Until the next tick no command waits.
+    /// The command's wait has ended. Until the next tick no command waits.
     Overdue,
 }
 

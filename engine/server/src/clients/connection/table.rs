@@ -216,7 +216,7 @@ impl Connections {
         self.ask(head, bytes);
     }
 
-    /// The same for a step with a head of its own.
+    /// Queues a step with a head of its own.
     pub(crate) fn ask(&mut self, head: RequestHead, bytes: Vec<u8>) {
         self.steps.push(Request { head, bytes });
     }

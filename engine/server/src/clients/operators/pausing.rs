@@ -11,7 +11,7 @@ use redis::Session;
 /// The pauses of a shard.
 #[derive(Default)]
 pub(crate) struct Pause {
-    /// Those of CLIENT PAUSE, if that is in force.
+    /// The terms of CLIENT PAUSE, while it is in force.
     terms: Option<Terms>,
     /// Some command waits for the size of all keys.
     awaits_size: bool,

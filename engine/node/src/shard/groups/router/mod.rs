@@ -85,7 +85,7 @@ pub(crate) enum Gate {
 
 /// The last kill of scripts that has found requests of a router at a leader.
 struct Kill {
-    /// That leader. `None`: it was this node, which has been deposed.
+    /// The leader that had the requests. `None`: it was this node, which has been deposed.
     leader: Option<Target>,
     /// The latest deadline of a request that was made before the kill.
     deadline: Time,
