@@ -276,6 +276,11 @@ fn a_returning_node_awaits_the_newest_users() {
 }
 
 #[test]
+fn a_restarted_quorum_awaits_the_users_in_its_log() {
+    on_many_seeds(redis_scripts::a_restarted_quorum_awaits_the_users_in_its_log);
+}
+
+#[test]
 fn writers_wait_for_evictions() {
     on_many_seeds(redis_scripts::writers_wait_for_evictions);
 }

@@ -1,6 +1,7 @@
 //! Scripts about what holds over all nodes: users, eviction, the order of blocked clients, and Lua's scripts.
 
 use fastrand::Rng;
+use raft::GroupId;
 use testkit::client::Value;
 
 use super::script::{GROUP, Script};
@@ -62,6 +63,41 @@ pub fn a_returning_node_awaits_the_newest_users(mut random: Rng, trace: Trace) {
         script.until_done(other, "ACL SETUSER default +@all");
         script.until_done(away, "STRLEN n");
     }
+    script.end();
+}
+
+/// A right is withdrawn, and the only node that has applied that stays down. Of the two nodes that start, one
+/// has the change in its log, and does not know that it is committed.
+pub fn a_restarted_quorum_awaits_the_users_in_its_log(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    script.wait("a leader of group 0", |script| script.leader_of(GroupId(0)).is_some());
+    let leader = script.leader_of(GroupId(0)).expect("it was awaited");
+    let (logging, away) = ((leader + 1) % 3, (leader + 2) % 3);
+    script.kill(away);
+    script.until_done(leader, "HDEL h f");
+    let setup = |script: &mut Script| {
+        script.world.machines[leader].running().map(|node| node.directory().access.valid().setup.encode())
+    };
+    let before = setup(&mut script);
+    script.send(leader, &["ACL SETUSER default -strlen".to_owned()]);
+    let is_applied = (0..200_000).any(|_| {
+        script.pass(10);
+        setup(&mut script) != before
+    });
+    script.claim(is_applied, "the leader has not applied the change");
+    script.kill(logging);
+    let replies = script.replies(1);
+    script.claim(replies == [Value::Simple("OK".into())], &format!("the change gives {replies:?}"));
+    script.kill(leader);
+    [logging, away].into_iter().for_each(|machine| script.restart(machine));
+    let asked = if random.bool() { logging } else { away };
+    script.wait("the refusal", |script| {
+        let reply = script.ask_at_once(asked, "STRLEN n");
+        let is_served = matches!(reply, Some(Value::Integer(_)));
+        script.claim(!is_served, &format!("machine {asked} answers by old rules"));
+        reply.is_some_and(|reply| reply.error_code() == Some("NOPERM"))
+    });
+    script.until_done(asked, "ACL SETUSER default +@all");
     script.end();
 }
 

@@ -114,8 +114,7 @@ impl Asking {
         client.input = input;
     }
 
-    /// Whether a command of a provisional client waits for the next tick, as a request would wait for a
-    /// leader.
+    /// Whether a command of a provisional client waits, as a request would wait for a leader.
     #[cold]
     fn awaits_passwords(&self, since: Time, args: &[&[u8]]) -> bool {
         let is = |at: usize, name: &str| {

@@ -90,6 +90,13 @@ impl Port {
         });
     }
 
+    /// Lets the commands that wait for the newest passwords be looked at again.
+    fn wake_waiting(&mut self) {
+        for (slot, client) in &mut self.clients {
+            self.touched.extend(std::mem::take(&mut client.awaits_passwords).then_some(*slot));
+        }
+    }
+
     /// Has the leaders of a growing map push the changes that this node watches as a guest. Until they do,
     /// the watchers ask them at each tick, as do those of a replica that has stopped or is behind, and of a
     /// program's own wrapper of a machine.
@@ -193,9 +200,7 @@ impl Front for Port {
     fn tick(&mut self, actions: &mut Vec<Action>) {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
-        for (slot, client) in &mut self.clients {
-            self.touched.extend(std::mem::take(&mut client.awaits_passwords).then_some(*slot));
-        }
+        self.wake_waiting();
         self.asking.metrics().clients.set(self.clients.len() as u64);
         self.serve_watchers();
     }
@@ -238,6 +243,7 @@ impl Front for Port {
     fn adopt_setup(&mut self, host: &mut Host<'_>) {
         self.snapshots = snapshots_of(&self.asking.directory, host.table(), self.asking.shard);
         self.asking.ranges.follow_table(host);
+        self.wake_waiting();
     }
 
     fn handle_answer(&mut self, ticket: Ticket, outcome: Outcome, bytes: Cow<'_, [u8]>) {

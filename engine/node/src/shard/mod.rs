@@ -727,7 +727,21 @@ impl<D: Disk> Shard<D> {
         if let Some(members) = self.cluster.publish(&mut self.turn, &self.groups) {
             self.adopt_members(members);
         }
+        if !self.turn.directory.access.is_settled() {
+            self.settle_setup();
+        }
         self.store.load_blocks(&mut self.turn, &mut self.groups)
+    }
+
+    /// After a start: lets the waiting clients of all shards go on, once the node has the newest setup.
+    #[cold]
+    fn settle_setup(&mut self) {
+        let Shard { turn, peers, groups, cluster, .. } = self;
+        if turn.shard == 0 && cluster.has_newest_setup(turn, peers, groups) {
+            turn.directory.access.settle();
+            turn.mesh.send_to_others(turn.shard, || ShardMessage::Setup);
+            self.adopt_setup();
+        }
     }
 
     /// Puts a new version of group 0 in force: its members, users and settings.

@@ -238,6 +238,9 @@ impl Front for Clients {
 
     fn adopt_setup(&mut self, host: &mut Host<'_>) {
         self.put_in_force(&host.setup().clone(), host.actions());
+        if self.directory.access.is_settled() {
+            self.review_provisional(self.connections.now, host.actions());
+        }
         self.follow_table(host);
         self.confirm_setup(host);
     }

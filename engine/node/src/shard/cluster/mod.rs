@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use net::forming::{Cluster, Forming};
 use net::handshake::{JoinAnswer, JoinRequest};
-use raft::{NodeId, Time};
+use raft::{NodeId, Standing, Time};
 use runtime::Disk;
 
 use super::groups::Groups;
@@ -347,19 +347,32 @@ impl ClusterDriver {
     /// On shard 0, with each heartbeat: reviews this node's fitness, and its contact with the cluster.
     pub(super) fn examine(&mut self, turn: &Turn, peers: &mut Peers) {
         self.examiner.review(turn, peers, peers.has_lost_disk && turn.directory.nodes.cluster() == [0; 16]);
-        if !turn.directory.access.is_settled() && self.has_newest_setup(turn, peers) {
-            turn.directory.access.settle();
-        }
     }
 
-    /// Whether this node has every change of the users and settings that was acknowledged before its start.
-    fn has_newest_setup(&self, turn: &Turn, peers: &Peers) -> bool {
+    /// On shard 0: whether this node has every change of the users and settings that was acknowledged before
+    /// its start.
+    pub(super) fn has_newest_setup<D: Disk>(
+        &self,
+        turn: &Turn,
+        log: &ShardLog<D>,
+        peers: &Peers,
+        groups: &Groups,
+    ) -> bool {
         let (directory, group) = (&turn.directory, raft::GroupId(0));
+        let raft = groups.number_of(group).map(|number| groups[number].raft());
+        // A new leader knows what earlier ones have committed only after a commit of its own.
+        let is_in_term = runtime::mutant!("setup.trusted_before_commit")
+            || raft.is_some_and(|raft| raft.term_at(raft.applied_index()) == Some(raft.term()));
+        // A log that takes no entries never gets that commit, and goes by the leader's heartbeat alone.
+        let is_stuck = log.is_disk_full() || raft.is_some_and(|raft| raft.standing() == Standing::Faulted);
         // A follower knows of commits only as far as its own log goes, so the leader's heartbeat must agree.
-        let leader = directory.groups.get(group).and_then(|facts| facts.leader);
+        let is_informed = |leader| match leader == turn.node() {
+            true => is_in_term,
+            false => peers.has_told_setup(leader) && (is_in_term || is_stuck && peers.has_caught_up(leader)),
+        };
         let follows_leader = self.members.is_some()
             && directory.knows_members()
-            && leader.is_some_and(|leader| leader == turn.node() || peers.has_told_setup(leader));
+            && directory.groups.get(group).and_then(|facts| facts.leader).is_some_and(is_informed);
         // Without a leader of group 0, the peers have the newest setup that there is.
         let lacks_leader = || directory.contact() == Contact::Steady && directory.is_down(turn.now, group);
         (follows_leader || lacks_leader()) && !peers.has_newer_setup(turn)

@@ -125,6 +125,11 @@ impl Heartbeats {
             .is_some_and(|peer| peer.is_behind && !peer.is_disk_full && (peer.is_unfit || is_new(peer)))
     }
 
+    /// Whether the peer is there, and its last heartbeat has said that all its replicas keep up.
+    pub(super) fn has_caught_up(&self, link: usize) -> bool {
+        self.peers.get(link).is_some_and(|peer| !peer.is_behind && !peer.lost)
+    }
+
     pub(super) fn setup_version_of(&self, link: usize) -> u32 {
         self.peers.get(link).map_or(0, |peer| peer.setup_version)
     }

@@ -242,6 +242,11 @@ impl Peers {
         self.directory.allows(&CHECKUPS).is_err() || self.for_group(node, GroupId(0)).is_some_and(has_told)
     }
 
+    /// On shard 0: whether the last heartbeat of `node` has said that all its replicas keep up.
+    pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
+        self.for_group(node, GroupId(0)).is_some_and(|link| self.heartbeats.has_caught_up(link))
+    }
+
     /// Asks a peer for its newer setup. If all peers that have told of one are gone, it counts no longer.
     pub(super) fn fetch_setup(&mut self, turn: &Turn) {
         let told = (0..self.len())

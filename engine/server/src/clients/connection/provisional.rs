@@ -61,8 +61,7 @@ impl Clients {
         false
     }
 
-    /// With each tick: confirms all connections once the node has the newest users, or else ends overdue
-    /// waits.
+    /// Confirms all connections once the node has the newest users. Until then each tick ends overdue waits.
     pub(crate) fn review_provisional(&mut self, now: Time, actions: &mut Vec<Action>) {
         if !self.has_old_users {
             return;
