@@ -340,6 +340,22 @@ fn a_restore_needs_no_file_of_the_control_group() {
     assert_keys(&new, 1, 100);
 }
 
+/// Waits until nodes 2 and 3 have claimed node 1, which a restart does not undo, even while they are silent.
+/// Leaves node 1 down and the others paused.
+fn assert_stays_claimed(cluster: &mut Cluster) {
+    // A load balancer must not take it.
+    let is_closed = || connect(cluster.address(1)).line("PING").is_err();
+    assert!(poll::until(Instant::now() + PATIENCE, is_closed), "{}", cluster.log(1));
+    let checked = shell(&cluster.data(1), &format!("$R status --check --target {}", cluster.address(1)));
+    refused(&checked, 1, &["serves no client", "by accident"]);
+    assert_unserved(cluster, 1);
+    cluster.kill(1);
+    [2, 3].into_iter().for_each(|id| cluster.pause(id));
+    cluster.start_node(1).expect("it starts");
+    assert_unserved(cluster, 1);
+    cluster.kill(1);
+}
+
 #[test]
 fn a_cluster_that_was_founded_by_accident_serves_no_client_and_joins_no_other() {
     let mut cluster = start(Options { nodes: 1, spare: 2, groups: Some(1), ..Options::default() });
@@ -351,18 +367,14 @@ fn a_cluster_that_was_founded_by_accident_serves_no_client_and_joins_no_other() 
         in_directory(&cluster, id, &format!("$R status --wait 1m --target {}", cluster.address(id)));
     }
     cluster.kill(1);
+    cluster.wipe(1).and_then(|()| cluster.start_node(1)).expect("it starts");
+    assert_unserved(&cluster, 1);
+    assert_stays_claimed(&mut cluster);
+    // While its former peers are silent for long, it does found a cluster.
     cluster.wipe(1).and_then(|()| cluster.start_node(1)).expect("it founds anew");
-    await_log(&cluster, 1, "by accident");
-    let checked = shell(&cluster.data(1), &format!("$R status --check --target {}", cluster.address(1)));
-    refused(&checked, 1, &["serves no client", "by accident"]);
-    assert_unserved(&cluster, 1);
-    assert!(connect(cluster.address(1)).line("PING").is_err(), "a load balancer must not take it");
-    // A restart does not open it, not even while its former peers are silent.
-    cluster.kill(1);
-    [2, 3].into_iter().for_each(|id| cluster.pause(id));
-    cluster.start_node(1).expect("it starts");
-    assert_unserved(&cluster, 1);
-    cluster.kill(1);
+    lines(&mut connect(cluster.address(1)), "SET k0 v");
+    [2, 3].into_iter().for_each(|id| cluster.resume(id));
+    assert_stays_claimed(&mut cluster);
     [2, 3].into_iter().for_each(|id| cluster.resume(id));
     for member in [cluster.peer_address(2), cluster.address(2)] {
         let (ended, log) = run_to_end(super::growing::joining(&cluster, 1, member));

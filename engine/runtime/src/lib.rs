@@ -55,9 +55,9 @@ mod wake;
 pub use clock::now;
 pub use disk::{Disk, File, ReadDisk, ReadFile, RealDisk, RealFile, SyncMode, is_unreadable};
 pub use host::{
-    CoreLoad, CoreMeter, DirLock, HostReport, Limits, LockError, MeteredThread, Owner, StartError, Usage,
-    allowed_cpus, bind, check_host, lock_dir, memory_available, owner_of_caller, owner_of_listener,
-    prefer_cpus_of_disk, raise_descriptor_limit, share_dir, spare_small_memory,
+    AddressMark, CoreLoad, CoreMeter, DirLock, HostReport, Limits, LockError, MeteredThread, Owner,
+    StartError, Usage, allowed_cpus, bind, check_host, lock_dir, memory_available, owner_of_caller,
+    owner_of_listener, prefer_cpus_of_disk, raise_descriptor_limit, share_dir, spare_small_memory,
 };
 pub use ring::{Event, KEEPALIVE, Ring};
 pub use shard::worker::BLOCKING_THREADS;

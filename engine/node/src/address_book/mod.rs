@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use net::handshake::Address;
 use net::link::PeerShard;
 use raft::{NodeId, Time};
+use runtime::AddressMark;
 
 pub(crate) use names::SystemNames;
 pub use names::{Answer, Names};
@@ -40,6 +41,8 @@ struct Book {
     hosts: BTreeMap<String, Host>,
     /// Nodes that answer but cannot form a cluster with this node, each with the reason.
     notices: Vec<(NodeId, String)>,
+    /// The marks on the loopback addresses of the other members. A simulated node has `None`.
+    marks: Option<BTreeMap<SocketAddr, AddressMark>>,
 }
 
 /// The known addresses of one node.
@@ -134,18 +137,31 @@ impl AddressBook {
             // The old addresses stay, as they are still the best guess.
             Err(error) => host.error = Some(error),
         }
+        book.renew_marks(self.own);
         drop(book);
         self.answered.notify_all();
     }
 
-    /// Records the address that the cluster has for a member.
-    pub(crate) fn learn(&self, node: NodeId, told: &Address) {
+    /// Marks the loopback addresses of the other members from now on. A founder that has lost its disk finds
+    /// the mark at its start, and waits for their calls.
+    pub(crate) fn begin_marking(&self) {
+        self.book().marks.get_or_insert_default();
+    }
+
+    /// Records the addresses that the cluster has for its members, and forgets those that were learned from
+    /// nodes that have left it.
+    pub(crate) fn learn(&self, members: &[(NodeId, Address)]) {
         let mut book = self.book();
-        let known = book.nodes.entry(node).or_default();
-        if known.told.as_ref() != Some(told) {
-            known.told = Some(told.clone());
-            book.meet_hosts();
+        let told = |node: &NodeId| members.iter().find(|(member, _)| member == node).map(|(_, told)| told);
+        book.nodes.retain(|node, known| known.listed.is_some() || told(node).is_some());
+        for (_, known) in book.nodes.iter_mut().filter(|(node, _)| told(node).is_none()) {
+            *known = Known { listed: known.listed.take(), ..Known::default() };
         }
+        for (node, told) in members {
+            book.nodes.entry(*node).or_default().told = Some(told.clone());
+        }
+        book.meet_hosts();
+        book.renew_marks(self.own);
     }
 
     /// Records the addresses that another member has for some nodes.
@@ -154,19 +170,6 @@ impl AddressBook {
         nodes
             .into_iter()
             .for_each(|(node, address)| book.nodes.entry(node).or_default().hinted = Some(address));
-        book.meet_hosts();
-    }
-
-    /// Forgets the addresses learned from nodes that have left the cluster.
-    pub(crate) fn keep_only(&self, is_member: impl Fn(NodeId) -> bool) {
-        let mut book = self.book();
-        if book.nodes.keys().all(|node| is_member(*node)) {
-            return;
-        }
-        book.nodes.retain(|node, known| known.listed.is_some() || is_member(*node));
-        for (_, known) in book.nodes.iter_mut().filter(|(node, _)| !is_member(**node)) {
-            *known = Known { listed: known.listed.take(), ..Known::default() };
-        }
         book.meet_hosts();
     }
 
@@ -285,6 +288,16 @@ impl Book {
             }
         }
         self.hosts = hosts;
+    }
+
+    /// Updates `marks` to hold exactly the loopback addresses of the other members.
+    fn renew_marks(&mut self, own: NodeId) {
+        let Some(mut before) = self.marks.take() else { return };
+        let members = self.nodes.iter().filter(|(node, known)| **node != own && known.told.is_some());
+        let addresses =
+            members.flat_map(|(node, _)| self.candidates(*node)).filter(|at| at.ip().is_loopback());
+        let mark = |at| Some((at, before.remove(&at).or_else(|| AddressMark::set(at).ok())?));
+        self.marks = Some(addresses.filter_map(mark).collect());
     }
 
     fn ips(&self, address: &Address) -> Vec<IpAddr> {

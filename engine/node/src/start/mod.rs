@@ -47,11 +47,17 @@ impl Prepared {
     /// Builds the shared state from the settings and the opened data directory.
     pub fn new(config: &Config, data_dir: DataDir) -> Result<Prepared, StartError> {
         let credentials = Credentials::read(&config.options).map_err(StartError::Settings)?;
-        Prepared::with(config, credentials, data_dir)
+        Prepared::with(config, credentials, data_dir, |_| false)
     }
 
-    /// Like `new`, with credentials that are already read.
-    fn with(config: &Config, credentials: Credentials, data_dir: DataDir) -> Result<Prepared, StartError> {
+    /// Like `new`, with credentials that are already read. `is_marked` tells whether a process of this
+    /// machine expects a member at a loopback address.
+    fn with(
+        config: &Config,
+        credentials: Credentials,
+        data_dir: DataDir,
+        is_marked: fn(SocketAddr) -> bool,
+    ) -> Result<Prepared, StartError> {
         let addresses = AddressBook::new(config.node(), config.listed()?, Arc::clone(&config.names));
         addresses.look_up_all();
         let peer = listening(config, &addresses)?;
@@ -75,7 +81,11 @@ impl Prepared {
         );
         directory.tls.0 = credentials.tls.clone();
         let directory = Arc::new(directory);
-        directory.set_trust(first_trust(config, &data_dir, peer));
+        // Behind a translation of addresses, peers call at the listed one.
+        let mut called_at = directory.address_book.listening().map(|(at, _)| at).into_iter().chain([peer]);
+        let may_be_called =
+            || !config.is_solitary && called_at.any(|at| !at.ip().is_loopback() || is_marked(at));
+        directory.set_trust(first_trust(config, &data_dir, may_be_called));
         directory.raise_level(identity.level);
         directory.nodes.learn(own_facts(config, &identity, &own, shards)?);
         let data_dir = Arc::new(SharedDataDir::new(data_dir));
@@ -106,17 +116,15 @@ impl Prepared {
 }
 
 /// The trust that a node starts with. A sole founder may have lost its disk, and the copy of a single node
-/// may be older than its peers. If other hosts can reach such a node at `peer`, it first waits for their
-/// calls.
-fn first_trust(config: &Config, data_dir: &DataDir, peer: SocketAddr) -> Trust {
-    let is_in_doubt = match data_dir.identity().cluster {
-        None => config.options.cluster.len() == 1,
-        Some(_) if data_dir.has_peers() => false,
-        Some(_) if data_dir.is_claimed() => return Trust::Claimed,
-        Some(_) => data_dir.provenance() == Provenance::Copy,
+/// may be older than its peers. If former peers may call such a node, it first waits for them.
+fn first_trust(config: &Config, data_dir: &DataDir, may_be_called: impl FnOnce() -> bool) -> Trust {
+    let (is_lone, is_in_doubt) = match data_dir.identity().cluster {
+        None => (config.options.cluster.len() == 1, true),
+        Some(_) => (!data_dir.has_peers(), data_dir.provenance() == Provenance::Copy),
     };
-    let is_reachable = !config.is_solitary && !peer.ip().is_loopback();
-    if is_in_doubt && is_reachable && !runtime::mutant!("founder.waits_for_nobody") {
+    if is_lone && data_dir.is_claimed() {
+        Trust::Claimed
+    } else if is_lone && is_in_doubt && may_be_called() && !runtime::mutant!("founder.waits_for_nobody") {
         Trust::OnProbation
     } else {
         Trust::Full

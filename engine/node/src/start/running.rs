@@ -70,7 +70,8 @@ impl Running {
             &config.options.data,
             usize::try_from(data_dir.identity().shards).unwrap_or(usize::MAX),
         )?;
-        let prepared = Prepared::with(&config, credentials.clone(), data_dir)?;
+        let prepared = Prepared::with(&config, credentials.clone(), data_dir, runtime::AddressMark::is_set)?;
+        prepared.directory.address_book.begin_marking();
         super::joining::follow(&config.options, credentials, &prepared.directory);
         prepared.directory.limit_clients(host.clients_max);
         // Before the log is read, which may take a while: a liveness probe gets an answer meanwhile.

@@ -56,9 +56,7 @@ impl MemberList {
         }
         bootstrap.former.iter_mut().for_each(|former| former.update(roster.clone()));
         if turn.shard == 0 {
-            let known = &turn.directory.address_book;
-            self.addresses.iter().for_each(|(node, address)| known.learn(*node, address));
-            known.keep_only(|node| self.addresses.iter().any(|(other, _)| *other == node));
+            turn.directory.address_book.learn(&self.addresses);
         }
         for member in roster.members.iter().filter(|member| member.node != me) {
             turn.directory.nodes.learn_member(facts(member));

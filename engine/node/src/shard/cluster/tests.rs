@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use net::handshake::{Address, JoinRequest};
 use raft::NodeId;
 
 use super::ClusterDriver;
 use crate::base::fatal::Fatal;
+use crate::directory::claim::Trust;
 use crate::members::Members;
 use crate::shard::fixtures::{Parts, cluster};
 
@@ -27,6 +29,23 @@ fn a_node_alone_stores_its_cluster_starts_its_groups_and_publishes_each_version_
     assert!(membership.publish(turn, groups).is_none());
     assert!(membership.adopt(turn, peers, groups, members));
     assert_eq!(membership.leader_candidates(peers), (vec![NodeId(1)], 1));
+}
+
+#[test]
+fn a_node_that_may_have_forgotten_its_peers_adds_no_node() {
+    let mut parts = Parts::new(1, 1);
+    let mut membership = start(&mut parts);
+    let Parts { turn, peers, groups, .. } = &mut parts;
+    let members = membership.publish(turn, groups).expect("the founders");
+    membership.adopt(turn, peers, groups, members);
+    turn.directory.access.settle();
+    let peer = Address::new("127.0.0.1", 7201).unwrap();
+    let request = JoinRequest { node: None, peer, is_meant: true, password: None };
+    let additions = [Trust::Claimed, Trust::OnProbation, Trust::Full].map(|trust| {
+        turn.directory.set_trust(trust);
+        membership.answer_join(turn, &request).1.is_some()
+    });
+    assert_eq!(additions, [false, false, true]);
 }
 
 #[test]

@@ -40,6 +40,8 @@ impl Probation {
                 format!(" for {lasts:?}: before this start, other nodes have called it as their member");
             turn.directory.uphold_claim(reason);
             turn.directory.claim().iter().for_each(|claim| tracing::error!("{claim}"));
+        } else if turn.shard == 0 {
+            store(turn, false); // a claim of the last run ends when the node has got peers
         }
         Probation { began: turn.now, ends_at: turn.now + lasts }
     }
@@ -58,7 +60,7 @@ impl Probation {
             self.ends_at = if is_founding { Time::NEVER } else { self.ends_at.max(turn.now + CLAIM_LASTS) };
             directory.uphold_claim(reason);
             directory.claim().iter().filter(|_| !was_claimed).for_each(|claim| tracing::error!("{claim}"));
-            store(turn, groups.have_started());
+            store(turn, true);
         } else if directory.trust() != Trust::Full && turn.now >= self.ends_at {
             directory.set_trust(Trust::Full);
             store(turn, false);
