@@ -5,6 +5,7 @@ use net::link::{Contest, Incoming, IncomingOutput, PeerShard, Rejection};
 use raft::{GroupId, Time};
 use runtime::{BufferMut, SocketId};
 
+use super::link::PeerLink;
 use super::{LinkEvent, Peers};
 use crate::base::io::Action;
 use crate::directory::claim::Claimant;
@@ -61,6 +62,10 @@ impl Peers {
                     }
                     IncomingOutput::Joins(request) => events.push(LinkEvent::Join { socket, request }),
                     IncomingOutput::Rejected(rejection) => self.report_rejection(now, &rejection),
+                    IncomingOutput::Greeted(greeted) if self.is_stranger(&greeted.hello.caller) => {
+                        self.directory.note_claim(Claimant::of(&greeted.hello.caller));
+                        self.incoming[at].sent_or_closed();
+                    }
                     IncomingOutput::Greeted(greeted) if greeted.hello.kind == Kind::Snapshot => {
                         done = true;
                         events.push(LinkEvent::Snapshot(Box::new(greeted)));
@@ -145,11 +150,17 @@ impl Peers {
         if known.is_some() || (is_member && identity.cluster_id.is_formed()) {
             return known;
         }
-        if identity.cluster_id.is_formed() && self.is_lone() {
-            self.directory.note_claim(Claimant::of(identity));
-            return None;
-        }
         self.link_for_unknown(now, identity)
+    }
+
+    /// Whether a caller greets as a member, while this node is [lone](Peers::is_lone) and does not know it.
+    fn is_stranger(&self, caller: &Identity) -> bool {
+        let has_link =
+            |state: &PeerLink| state.peer.node == caller.node && !state.is_retired() && !state.is_unknown();
+        caller.cluster_id.is_formed()
+            && self.local.directory.node(caller.node).is_none()
+            && !self.links.iter().any(has_link)
+            && self.is_lone()
     }
 
     /// Whether this node is a cluster by itself, or about to found one. It has then added every member

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use net::handshake::{self, ClusterId, Hello, Identity, Message};
 use net::link::{PeerShard, Received};
 use raft::{GroupId, NodeId};
 use runtime::{BufferMut, SocketId};
@@ -98,6 +99,34 @@ fn exchange(ends: &mut [End; 2]) {
 
 fn head(kind: Kind, call: u64) -> RequestHead {
     RequestHead::new(GroupId(1), kind, ReplyTo::Handle { call }, START + Duration::from_secs(2))
+}
+
+#[test]
+fn a_node_without_peers_takes_no_connection_of_an_unknown_member() {
+    let Parts { turn, peers, .. } = &mut Parts::new(1, 1);
+    let cluster = cluster(&[&turn.settings]);
+    turn.settings.data_dir.store_record(cluster.record.cluster_id.0, &cluster.encode()).unwrap();
+    peers.set_cluster(cluster.record.cluster_id);
+    peers.set_members(&cluster.roster);
+    let member = Identity { node: NodeId(2), ..peers.local().identity.clone() };
+    let applicant = Identity { cluster_id: ClusterId::UNFORMED, ..member.clone() };
+    let (raft, snapshot) = (handshake::Kind::Raft, handshake::Kind::Snapshot);
+    let calls = [(snapshot, &member), (raft, &member), (raft, &applicant), (raft, &member)];
+    for (slot, (kind, caller)) in (1..).zip(calls) {
+        let (socket, mut actions, mut hello) = (SocketId::simulated(slot, 1), Vec::new(), Vec::new());
+        Message::Hello(Hello { kind, caller: caller.clone(), wanted: NodeId(1), wanted_shard: 0 })
+            .encode(&mut hello);
+        peers.accept(START, socket, &mut actions);
+        peers.carry_out(START, &mut actions);
+        let Some(Action::ReceiveInto { mut buffer, .. }) = actions.pop() else {
+            panic!("it reads a greeting")
+        };
+        buffer[..hello.len()].copy_from_slice(&hello);
+        peers.handle_data(START, socket, buffer, hello.len());
+        let is_taken = !peers.carry_out(START, &mut actions).is_empty();
+        let is_claim = turn.directory.take_claimant().is_some();
+        assert_eq!((is_taken, is_claim), (*caller == applicant, *caller == member), "call {slot}");
+    }
 }
 
 #[test]
