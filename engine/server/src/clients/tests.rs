@@ -164,6 +164,22 @@ fn a_reply_has_the_protocol_in_which_its_command_was_sent() {
 }
 
 #[test]
+fn a_returning_node_closes_a_subscriber_that_lacks_the_login_of_a_new_password() {
+    for has_old_users in [false, true] {
+        let mut fixture = Fixture::new();
+        fixture.receive(b"SUBSCRIBE news\r\n");
+        fixture.flush();
+        fixture.clients.has_old_users = has_old_users;
+        let mut valid = fixture.clients.directory.access.valid();
+        valid.setup = valid.setup.with_passwords(vec![net::password::Password::from_bytes([1; 32])]);
+        valid.version += 1;
+        fixture.clients.put_in_force(&valid, &mut fixture.actions);
+        // A connection that is older than the password stays, as in Redis.
+        assert_eq!(fixture.flush().contains(&Did::Close), has_old_users);
+    }
+}
+
+#[test]
 fn a_command_may_arrive_over_several_turns() {
     let mut fixture = Fixture::new();
     assert!(fixture.receive(b"*2\r\n$3\r\nGE").is_empty());
