@@ -43,7 +43,7 @@ impl Raft {
         }
     }
 
-    /// Has a sole voter that has just started wait for [`Raft::campaign`], and not elect itself.
+    /// Keeps a sole voter that has just started from electing itself before [`Raft::campaign`].
     pub fn hold_election(&mut self) {
         self.election_deadline = crate::Time::NEVER;
     }

@@ -47,7 +47,7 @@ impl Groups {
         self.mark_dirty(number);
     }
 
-    /// Has all replicas recover as those of a copy do.
+    /// Starts the recovery of a copy in all replicas.
     pub(in crate::shard) fn become_copy<D: Disk>(&mut self, turn: &mut Turn, log: &mut ShardLog<D>) {
         if self.is_copy() {
             return;
@@ -63,7 +63,7 @@ impl Groups {
         }
     }
 
-    /// Has a starting replica recover, if the shard runs on a copy. A node without peers has nobody to
+    /// Starts a new replica's recovery, if the shard runs on a copy. A node without peers has nobody to
     /// recover from. While it may have forgotten some, it begins no term that they may have used.
     pub(super) fn doubt_copy(&self, turn: &Turn, raft: &mut Raft) {
         if !self.is_copy() || runtime::mutant!("copy.votes_at_once") {
@@ -95,7 +95,7 @@ impl Groups {
         self.provenance != Provenance::Original
     }
 
-    /// Whether that is so, and no operator has confirmed the copy.
+    /// Whether the shard runs on a copy that no operator has confirmed.
     pub(in crate::shard) fn is_unconfirmed_copy(&self) -> bool {
         self.provenance == Provenance::Copy
     }
