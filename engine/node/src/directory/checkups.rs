@@ -210,7 +210,12 @@ impl Directory {
     pub fn reaches(&self, group: GroupId) -> bool {
         let leader = self.groups.get(group).and_then(|facts| facts.leader);
         leader.is_some_and(|leader| leader != self.node && self.checkups().hears(leader))
-            || matches!(self.voters_heard(group), (heard, all) if heard > all / 2)
+            || self.hears_quorum(group)
+    }
+
+    /// Whether this node hears a quorum of a group.
+    pub(super) fn hears_quorum(&self, group: GroupId) -> bool {
+        matches!(self.voters_heard(group), (heard, all) if heard > all / 2)
     }
 
     /// Whether a group has had no leader for long, and too many of its voters are away to elect one.

@@ -8,8 +8,9 @@ use raft::GroupId;
 
 use super::Directory;
 
-/// The reason why a group's events have not reached this node's clients for some seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why a group's events have not reached this node's clients for some seconds, the gravest
+/// first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lapse {
     /// The node hears the leader, and lacks entries that the leader has committed.
     Behind,

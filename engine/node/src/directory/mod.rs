@@ -20,6 +20,7 @@ mod scans;
 pub mod seats;
 pub(crate) mod serial;
 mod shards;
+mod sides;
 mod stops;
 pub mod transfers;
 
@@ -46,6 +47,7 @@ pub use nodes::NodeFacts;
 use nodes::NodeTable;
 pub use shards::ShardCount;
 use shards::{ShardFacts, ShardTable};
+pub use sides::Side;
 use stops::Stops;
 
 /// The state that a node's shards share.

@@ -295,12 +295,10 @@ impl Host<'_> {
         self.peers.ask_fronts(number, question, deadline, unawaited)
     }
 
-    /// The number of other nodes that make a quorum of group 0 with this one; 0 at a level without questions.
+    /// The number of other nodes that must confirm a published message; 0 at a level without questions.
     pub fn others_in_quorum(&self) -> usize {
         let directory = &self.turn.settings.directory;
-        directory
-            .allows(&QUESTIONS)
-            .map_or(0, |_| directory.groups.members(GroupId(0)).config.voters.len() / 2)
+        directory.allows(&QUESTIONS).map_or(0, |_| directory.confirmations_needed())
     }
 
     /// The slow node, if a quorum is in reach without it.

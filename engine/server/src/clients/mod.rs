@@ -217,7 +217,7 @@ impl Clients {
                 self.ask_for_client(index);
                 client = &mut self.connections[index];
             }
-            if client.notice_wait.has_writes() {
+            if client.notice_wait.has_requests() {
                 self.hold_for_invalidations(index);
                 client = &mut self.connections[index];
             }

@@ -2,44 +2,41 @@
 
 use std::ops::Range;
 
-use raft::GroupId;
+use node::directory::Lapse;
 
-use super::WrittenGroups;
-
-/// What waits, and for how many groups.
+/// What waits, and for how many groups. A command has the gravest lapse among the groups that have ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Idle,
     /// The next command waits.
-    Command(usize),
+    Command(usize, Option<Lapse>),
     /// The next command has waited, and may run.
-    Passed,
+    Passed(Option<Lapse>),
     /// The replies that are ready wait, and so does the next command.
     Replies(usize),
 }
 
-/// The writes of a tracking client whose invalidations may still be on their way.
-struct Writes {
-    /// The numbers of their replies, from the first to the last.
-    replies: Range<u64>,
-    groups: WrittenGroups,
-    /// The version of the table of groups by which the first one was planned.
-    table_version: u64,
+/// The end of a command's wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pass {
+    /// The reason why some notices have not come.
+    pub(crate) lapse: Option<Lapse>,
 }
 
 /// The state of one connection's wait.
 #[derive(Default)]
 pub(crate) struct NoticeWait {
     stage: Stage,
-    writes: Option<Box<Writes>>,
+    /// The replies to a tracking client's requests that have not waited yet, from the first to the last.
+    replies: Range<u64>,
 }
 
 impl NoticeWait {
     /// Whether the connection's next command waits.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        matches!(self.stage, Stage::Command(_) | Stage::Replies(_))
+        matches!(self.stage, Stage::Command(..) | Stage::Replies(_))
     }
 
     /// Whether the replies that are ready wait too.
@@ -48,43 +45,31 @@ impl NoticeWait {
         matches!(self.stage, Stage::Replies(_))
     }
 
-    /// Whether the connection has writes whose replies are still to wait.
+    /// Whether the connection has requests whose replies are still to wait.
     #[inline]
-    pub(crate) fn has_writes(&self) -> bool {
-        self.writes.is_some()
+    pub(crate) fn has_requests(&self) -> bool {
+        self.replies.end > 0
     }
 
-    /// Records a write to `group` that has the reply of this number.
-    pub(crate) fn add_write(&mut self, reply: u64, group: GroupId, table_version: u64) {
-        let first = || Box::new(Writes { replies: reply..reply, groups: Default::default(), table_version });
-        let writes = self.writes.get_or_insert_with(first);
-        writes.replies.end = reply + 1;
-        writes.groups.note_group(group);
+    /// Records a request that has the reply of this number.
+    pub(crate) fn add_request(&mut self, reply: u64) {
+        let start = if self.has_requests() { self.replies.start.min(reply) } else { reply };
+        self.replies = start..self.replies.end.max(reply + 1);
     }
 
-    /// Notes that the recorded writes may reach any group.
-    pub(crate) fn add_all_groups(&mut self) {
-        if let Some(writes) = &mut self.writes {
-            writes.groups.note_group(net::steps::ACROSS);
+    /// Takes the requests whose replies come before `first_open`, unless a wait is on. Returns whether there
+    /// are any.
+    pub(crate) fn take_answered(&mut self, first_open: u64) -> bool {
+        let has_answered = self.has_requests() && !self.is_on() && self.replies.start < first_open;
+        if has_answered {
+            self.replies = if first_open < self.replies.end { first_open..self.replies.end } else { 0..0 };
         }
-    }
-
-    /// Takes the writes whose replies come before `first_open`, unless a wait is on. Returns their groups.
-    pub(crate) fn take_answered(&mut self, first_open: u64, table_version: u64) -> Option<WrittenGroups> {
-        let is_on = self.is_on();
-        let writes = self.writes.as_mut().filter(|writes| !is_on && writes.replies.start < first_open)?;
-        if writes.table_version != table_version {
-            writes.groups.note_group(net::steps::ACROSS); // their keys may have moved
-        }
-        writes.replies.start = first_open;
-        let groups = writes.groups;
-        self.writes.take_if(|writes| writes.replies.is_empty());
-        Some(groups)
+        has_answered
     }
 
     /// Holds the next command until a number of groups have delivered their notices.
-    pub(crate) fn hold_command(&mut self, groups: usize) {
-        self.stage = if groups > 0 { Stage::Command(groups) } else { Stage::Passed };
+    pub(crate) fn hold_command(&mut self, groups: usize, lapse: Option<Lapse>) {
+        self.stage = if groups > 0 { Stage::Command(groups, lapse) } else { Stage::Passed(lapse) };
     }
 
     /// Holds the replies until a number of groups have delivered their notices.
@@ -92,22 +77,22 @@ impl NoticeWait {
         self.stage = if groups > 0 { Stage::Replies(groups) } else { Stage::Idle };
     }
 
-    /// Counts a group whose notices have come.
-    pub(crate) fn end_group(&mut self) {
+    /// Counts a group whose notices have come, or cannot come because of a lapse.
+    pub(crate) fn end_group(&mut self, lapse: Option<Lapse>) {
         match self.stage {
-            Stage::Command(groups) => self.hold_command(groups - 1),
+            Stage::Command(groups, earlier) => {
+                self.hold_command(groups - 1, earlier.into_iter().chain(lapse).min())
+            }
             Stage::Replies(groups) => self.hold_replies(groups - 1),
-            Stage::Idle | Stage::Passed => {}
+            Stage::Idle | Stage::Passed(_) => {}
         }
     }
 
-    /// Whether the next command has waited already. That counts for one command.
-    pub(crate) fn take_pass(&mut self) -> bool {
-        let has_passed = self.stage == Stage::Passed;
-        if has_passed {
-            self.stage = Stage::Idle;
-        }
-        has_passed
+    /// The pass of a next command that has waited already. It counts for one command.
+    pub(crate) fn take_pass(&mut self) -> Option<Pass> {
+        let Stage::Passed(lapse) = self.stage else { return None };
+        self.stage = Stage::Idle;
+        Some(Pass { lapse })
     }
 }
 
@@ -115,30 +100,25 @@ impl NoticeWait {
 mod tests {
     use super::*;
 
-    fn answered(wait: &mut NoticeWait, first_open: u64, table_version: u64) -> Option<Vec<u32>> {
-        let groups = wait.take_answered(first_open, table_version)?;
-        Some(groups.groups((1..=3).map(GroupId)).map(|group| group.0).collect())
-    }
-
     #[test]
-    fn a_write_that_is_answered_during_a_wait_gets_the_next_one() {
+    fn a_request_that_is_answered_during_a_wait_gets_the_next_one() {
         let mut wait = NoticeWait::default();
-        [4, 6].into_iter().for_each(|reply| wait.add_write(reply, GroupId(2), 0));
-        assert_eq!([4, 5].map(|first_open| answered(&mut wait, first_open, 0)), [None, Some(vec![2])]);
+        [4, 6].into_iter().for_each(|reply| wait.add_request(reply));
+        assert_eq!([4, 5].map(|first_open| wait.take_answered(first_open)), [false, true]);
         wait.hold_replies(1);
-        assert_eq!(answered(&mut wait, 7, 0), None);
-        wait.end_group();
-        assert_eq!(answered(&mut wait, 7, 1), Some(vec![1, 2, 3]), "the table of groups has changed");
-        assert!(!wait.has_writes());
+        assert!(!wait.take_answered(7));
+        wait.end_group(None);
+        assert!(wait.take_answered(7) && !wait.has_requests());
     }
 
     #[test]
-    fn one_command_passes_after_the_last_group() {
+    fn one_command_passes_after_the_last_group_with_the_gravest_lapse() {
         let mut wait = NoticeWait::default();
-        wait.hold_command(2);
-        wait.end_group();
-        assert!(wait.is_on() && !wait.holds_replies() && !wait.take_pass());
-        wait.end_group();
-        assert_eq!((wait.is_on(), wait.take_pass(), wait.take_pass()), (false, true, false));
+        wait.hold_command(3, None);
+        [Lapse::Behind, Lapse::NoQuorum].into_iter().for_each(|lapse| wait.end_group(Some(lapse)));
+        assert!(wait.is_on() && !wait.holds_replies() && wait.take_pass().is_none());
+        wait.end_group(None);
+        let pass = Pass { lapse: Some(Lapse::Behind) };
+        assert_eq!((wait.is_on(), wait.take_pass(), wait.take_pass()), (false, Some(pass), None));
     }
 }

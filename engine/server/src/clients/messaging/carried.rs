@@ -11,6 +11,7 @@ use redis::{Carrying, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use crate::clients::Clients;
+use crate::clients::connection::errors::UNCONFIRMED;
 use node::request::{Outcome, ReplyTo, Ticket};
 
 impl Clients {
@@ -52,12 +53,13 @@ impl Clients {
         self.connections.touch(index);
     }
 
-    /// Lets a reply go whose messages have been sent.
+    /// Releases a reply whose messages have been sent. If no quorum has confirmed them, that error replaces it.
     #[cold]
-    pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64) {
+    pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64, answer: &[u8]) {
         let Some(index) = self.connections.find(socket) else { return };
         if let Some((to, reply)) = self.connections[index].carried.release(reply) {
-            self.on_answer(to, Outcome::Done, Cow::Owned(reply));
+            let reply = if answer == UNCONFIRMED { Cow::Borrowed(UNCONFIRMED) } else { Cow::Owned(reply) };
+            self.on_answer(to, Outcome::Done, reply);
         }
     }
 }

@@ -4,11 +4,11 @@
 //! A *catch-up* of a group ends when this node's clients have had the notices of all writes that the group
 //! had acknowledged when the catch-up began.
 //!
-//! | what waits | for which groups | so that |
-//! |---|---|---|
-//! | a subscription to keyspace events, and CLIENT TRACKING | all | the client hears of no earlier write |
-//! | the PING of such a client | all | its reply follows the notices of all earlier writes |
-//! | the reply to a tracking client's write | the written ones | its invalidations leave with it |
+//! | what waits for all groups | so that |
+//! |---|---|
+//! | a subscription to keyspace events, and CLIENT TRACKING | the client hears of no earlier write |
+//! | the PING of such a client | its reply follows the notices of all earlier writes |
+//! | the reply to a tracking client's request | its cache has nothing older than that reply |
 //!
 //! The group's shard asks the leader where its log ends, and waits until that entry is delivered. A read
 //! travels with the question, and proves that the leader still leads. The end reaches the connection's shard
@@ -120,8 +120,10 @@ impl CatchUps {
     /// group with a lapse cannot end, so its connections come with that lapse.
     fn advance(&mut self, host: &mut Host<'_>, now: Time, deadline: Time) -> Vec<(Writer, Option<Lapse>)> {
         let (lapses, mut ended) = (host.directory().lapses(), Vec::new());
+        // Without the entries of group 0 the node would not learn that keys have moved to a new group.
+        let of_members = lapses.get(&GroupId(0)).copied().filter(|lapse| *lapse != Lapse::NoQuorum);
         self.open.retain(|&group, catch_up| {
-            let lapse = lapses.get(&group).copied();
+            let lapse = lapses.get(&group).copied().or(of_members);
             if lapse.is_some() || host.table().is_retired(group) {
                 ended.extend(catch_up.served.iter().chain(&catch_up.later).map(|client| (*client, lapse)));
                 return false;
@@ -212,15 +214,15 @@ impl Clients {
             Ordered::Tracking => true,
         };
         let is_served = session.login != Login::Missing && !session.is_sentinel;
-        if client.notice_wait.take_pass()
-            || !(needs_notices && is_served)
-            || runtime::mutant!("notices.command_overtakes")
-        {
+        if let Some(pass) = client.notice_wait.take_pass() {
+            return pass.lapse.is_some_and(|lapse| self.pass_with_lapse(index, (command, args), lapse));
+        }
+        if !(needs_notices && is_served) || runtime::mutant!("notices.command_overtakes") {
             return false;
         }
-        if client.replies.is_empty() && !client.notice_wait.has_writes() {
+        if client.replies.is_empty() && !client.notice_wait.has_requests() {
             let groups = self.messaging.catch_ups.want(client.socket, self.view.ranges.all());
-            client.notice_wait.hold_command(groups);
+            client.notice_wait.hold_command(groups, None);
         } else {
             client.await_replies(); // its own writes count among the earlier ones
         }
@@ -228,33 +230,49 @@ impl Clients {
         true
     }
 
-    /// Records the writes among the requests that a tracking client's command has made.
-    #[cold]
-    pub(crate) fn note_tracked_writes(&mut self, index: usize, requests: &[(RequestHead, RequestBody<'_>)]) {
-        let table_version = self.connections.table.version;
-        let client = &mut self.connections[index];
-        if client.session.tracking.as_ref().is_none_or(|tracking| tracking.has_no_loop) {
-            return;
+    /// Handles a command whose catch-up has met a lapse. Returns whether the command is dropped.
+    ///
+    /// A listener to all keys gets its confirmation, and is dismissed before any old notice. A client that
+    /// tracks the keys it reads has nothing to miss yet. A PONG would claim that all notices have come.
+    fn pass_with_lapse(&mut self, index: usize, (command, args): (Ordered, &[&[u8]]), lapse: Lapse) -> bool {
+        let is_dismissed = match command {
+            Ordered::Ping => lapse != Lapse::NoQuorum,
+            Ordered::Subscribe(_) => true,
+            Ordered::Tracking => args.iter().any(|word| word.eq_ignore_ascii_case(b"bcast")),
+        };
+        if is_dismissed {
+            let socket = self.connections[index].socket;
+            self.dismiss_listeners(|client| client.socket == socket);
         }
-        for (head, _) in requests.iter().filter(|(head, _)| matches!(head.kind, Kind::Write | Kind::Decide)) {
-            if let Some(to) =
-                head.reply_to.ticket().filter(|to| to.socket == client.socket && to.is_awaited())
-            {
-                client.notice_wait.add_write(to.reply, head.group, table_version);
+        is_dismissed && matches!(command, Ordered::Ping)
+    }
+
+    /// Records the requests that a tracking client's command has made.
+    #[cold]
+    pub(crate) fn note_tracked_requests(
+        &mut self,
+        index: usize,
+        requests: &[(RequestHead, RequestBody<'_>)],
+    ) {
+        let client = &mut self.connections[index];
+        for to in requests.iter().filter_map(|(head, _)| head.reply_to.ticket()) {
+            if to.socket == client.socket && matches!(to.purpose, Purpose::Whole(_) | Purpose::Part(_)) {
+                client.notice_wait.add_request(to.reply);
             }
         }
     }
 
-    /// Has the replies to a tracking client's answered writes wait for their invalidations.
+    /// Has the replies to a tracking client's answered requests wait for the invalidations of all earlier
+    /// writes. A reply can show any of those writes, and the client would go on to read an older value from its
+    /// cache.
     #[cold]
     pub(crate) fn hold_for_invalidations(&mut self, index: usize) {
-        let table_version = self.connections.table.version;
         let client = &mut self.connections[index];
-        if let Some(written) = client.notice_wait.take_answered(client.replies.first(), table_version)
+        if client.notice_wait.take_answered(client.replies.first())
             && !client.is_dismissed()
             && !runtime::mutant!("notices.write_overtakes")
         {
-            let groups = self.messaging.catch_ups.want(client.socket, written.groups(self.view.ranges.all()));
+            let groups = self.messaging.catch_ups.want(client.socket, self.view.ranges.all());
             client.notice_wait.hold_replies(groups);
         }
     }
@@ -294,14 +312,15 @@ impl Clients {
         }
     }
 
-    /// Ends the wait of some connections for one group each. A group without a quorum acknowledges no write,
-    /// so it holds up no command. After any other lapse the connection would miss notices, and is dismissed.
+    /// Ends the wait of some connections for one group each. A client caches no key of a group without a
+    /// quorum. After any other lapse it would miss invalidations, and is dismissed behind its held replies.
     pub(crate) fn on_caught_up(&mut self, ended: &[(SocketId, Option<Lapse>)]) {
         let mut failed = HashSet::<SocketId>::new();
         for &(socket, lapse) in ended {
             if let Some(client) = self.connections.touch_socket(socket) {
-                client.notice_wait.end_group();
-                failed.extend(matches!(lapse, Some(Lapse::Behind | Lapse::NoLeader)).then_some(socket));
+                let has_failed = matches!(lapse, Some(Lapse::Behind | Lapse::NoLeader));
+                failed.extend((has_failed && client.notice_wait.holds_replies()).then_some(socket));
+                client.notice_wait.end_group(lapse);
             }
         }
         if !failed.is_empty() {

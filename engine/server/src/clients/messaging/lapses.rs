@@ -1,37 +1,73 @@
-//! Dismisses the clients that wait for the notices of a group with a [`Lapse`]. Their commands would still be
-//! answered, so they could not tell the silence from a group in which nothing happens.
+//! Dismisses the clients that wait for the notices of a group with a [`Lapse`], or for messages from beyond a
+//! partition. Their commands would still be answered, so they could not tell that from a quiet cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::GroupId;
 
 use crate::clients::Clients;
 use crate::clients::connection::Connection;
-use node::directory::Lapse;
+use node::directory::{Contact, Lapse, Side};
+
+/// The lack of a majority counts after this many reviews. That is sooner than the other side finds a lapse.
+const OUTNUMBERED_AFTER: u32 = 30;
+
+/// What this node did not hear at the last review.
+#[derive(Default)]
+pub(super) struct Gaps {
+    lapses: BTreeMap<GroupId, Lapse>,
+    /// The number of reviews in a row without a majority.
+    outnumbered: u32,
+    /// The node is in a minority, and has lacked a majority for [`OUTNUMBERED_AFTER`] reviews.
+    pub(super) is_in_minority: bool,
+}
+
+/// Whether a client waits for messages that other nodes publish. The Sentinel port has none.
+fn hears_messages(client: &Connection) -> bool {
+    client.hears_nodes() && !client.session.is_sentinel
+}
 
 impl Clients {
-    /// Dismisses the tracking clients, the subscribers of keyspace events, and the blocked clients of such
-    /// groups.
+    /// Dismisses the listeners that the lapses concern:
+    ///
+    /// | who | when |
+    /// |---|---|
+    /// | a listener to all keys, and a client that is blocked in such a group | while a lapse lasts |
+    /// | a client that tracks the keys it reads | when a lapse begins; later its catch-ups fail |
+    /// | a subscriber | when a group loses its quorum, whose scripts may have published beyond a partition |
     pub(super) fn follow_lapses(&mut self) {
-        let lapses = self.directory.lapses();
-        let before = std::mem::replace(&mut self.messaging.lapses, lapses);
-        // A group without a quorum costs the listeners their connections once. Their next ones serve the
-        // other groups, and cache no key of this one.
-        let is_new = |group: &GroupId| *group != GroupId(0) && before.get(group) != Some(&Lapse::NoQuorum);
-        let silent = self.messaging.lapses.iter();
-        let silent = silent.filter(|(group, lapse)| **lapse != Lapse::NoQuorum || is_new(group));
-        let silent: BTreeSet<GroupId> = silent.map(|(group, _)| *group).collect();
-        if silent.is_empty() {
+        let mut lapses = self.directory.lapses();
+        // Without a quorum of group 0 no keys move. With one, the node would not learn of their new groups.
+        lapses.retain(|group, lapse| (*group, *lapse) != (GroupId(0), Lapse::NoQuorum));
+        let before = std::mem::replace(&mut self.messaging.gaps.lapses, lapses);
+        let lapses = &self.messaging.gaps.lapses;
+        if lapses.is_empty() {
             return;
         }
-        // Without the entries of group 0 the node would not learn that keys have moved to a new group.
-        let is_silent = |group: GroupId| silent.contains(&group) || silent.contains(&GroupId(0));
+        let new = lapses.iter().filter(|(group, lapse)| before.get(*group) != Some(*lapse));
+        let new: BTreeSet<Lapse> = new.map(|(_, lapse)| *lapse).collect();
+        let is_silent = |group: GroupId| lapses.contains_key(&group) || lapses.contains_key(&GroupId(0));
         let (waiters, has_events) = (self.blocking.queued_in(is_silent), self.may_have_events());
         self.dismiss_listeners(|client| {
-            client.session.tracking.is_some()
+            client.session.tracking.as_ref().is_some_and(|it| !new.is_empty() || !it.prefixes.is_empty())
                 || has_events && client.session.hears_events()
+                || new.contains(&Lapse::NoQuorum) && hears_messages(client)
                 || client.waiter().is_some_and(|number| waiters.contains(&number))
         });
+    }
+
+    /// Dismisses the subscribers of a node in a minority. With a quorum of every group it dismisses them once:
+    /// a majority may have confirmed messages before it found itself alone.
+    pub(super) fn follow_side(&mut self) {
+        let (side, gaps) = (self.directory.side(), &mut self.messaging.gaps);
+        let is_outnumbered = side != Side::Majority
+            && self.connections.service.contact != Contact::Unformed
+            && !runtime::mutant!("messages.minority_serves");
+        gaps.outnumbered = if is_outnumbered { gaps.outnumbered.saturating_add(1) } else { 0 };
+        gaps.is_in_minority = side == Side::Minority && gaps.outnumbered >= OUTNUMBERED_AFTER;
+        if gaps.is_in_minority || gaps.outnumbered == OUTNUMBERED_AFTER {
+            self.dismiss(hears_messages);
+        }
     }
 
     /// Dismisses the selected clients. Their caches are emptied first, because a client that redirects its

@@ -12,10 +12,9 @@ pub(super) mod relay;
 pub(super) mod sentinel;
 pub(super) mod subscriptions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use node::directory::Lapse;
 use node::request::ReplyTo;
 use node::shard::front::Host;
 use node::shard::settings::ShardSettings;
@@ -39,8 +38,7 @@ pub(super) struct Messaging {
     event_order: EventOrder,
     /// The groups whose last notice has come, until they are retired.
     emptied: BTreeSet<GroupId>,
-    /// The node's lapses, as of the last review.
-    lapses: BTreeMap<GroupId, Lapse>,
+    gaps: lapses::Gaps,
     pub(super) catch_ups: CatchUps,
     open_broadcasts: Broadcasts,
     relay: Relay,
@@ -56,7 +54,7 @@ impl Messaging {
             channels: Channels::default(),
             event_order: EventOrder::default(),
             emptied: BTreeSet::new(),
-            lapses: BTreeMap::new(),
+            gaps: lapses::Gaps::default(),
             catch_ups: CatchUps::default(),
             open_broadcasts: Broadcasts::default(),
             relay: Relay::new(settings),
@@ -130,6 +128,7 @@ impl Clients {
         self.probe(host, false);
         self.review_counts(host);
         self.follow_lapses();
+        self.follow_side();
         let overdue = self.messaging.open_broadcasts.ranks.take_overdue(self.connections.now);
         self.deliver(host, overdue);
         self.messaging

@@ -68,7 +68,7 @@ impl Clients {
             self.connections.queue_steps(requests);
             if was_tracking || is_tracking {
                 self.caches.track(&mut self.connections, command.client);
-                self.note_tracked_writes(command.client, &requests[earlier..]);
+                self.note_tracked_requests(command.client, &requests[earlier..]);
             }
         }
         self.caches.trim(&mut self.connections, &self.view);

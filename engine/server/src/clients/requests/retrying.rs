@@ -31,12 +31,6 @@ impl Clients {
         };
         runtime::mark!("spans.taken_back", reason == Outcome::Spans);
         complete(&self.connections, &mut item);
-        // A script has used keys that it does not declare.
-        if reason == Outcome::Spans
-            && let Some(index) = self.connections.find(to.socket)
-        {
-            self.connections[index].notice_wait.add_all_groups();
-        }
         if !to.is_ordered {
             runtime::mark!("range.unordered_comes_back");
             self.has_groups = true;
