@@ -14,6 +14,10 @@ pub trait Locks {
     /// Whether any lock is held. If not, only [steps](crate::request::Lane::Step) are asked about.
     fn is_any_held(&self) -> bool;
 
+    /// The newest grant up to `grant_max` of a prepared transaction whose outcome is not in the log. A stuck
+    /// one does not count, since its outcome may never come.
+    fn newest_prepared(&self, grant_max: u64) -> Option<u64>;
+
     /// Says what is to be done with a request. A request may be asked about several times.
     fn admit(&self, request: &[u8], arrival: Arrival) -> Passage;
 

@@ -11,6 +11,7 @@
 //! | how the balancer stands (group 0) | `[version 1][7]` | JSON |
 //! | hold the balancer (group 0) | `[version 1][8]` | |
 //! | what became of the requests of a guest? | `[version 1][9][term 8][oldest 8][after 8]` | their outcomes |
+//! | where do the acknowledged writes end? | `[version 1][10][grant 8]` | a [`WritesEnd`], 8 bytes |
 //!
 //! A release that does not know a request answers [`ControlAnswer::NotUnderstood`].
 
@@ -51,6 +52,35 @@ pub enum Control {
     HoldBalancer,
     /// What has become of a guest's requests?
     Inquiry(Inquiry),
+    /// Where does the log end, once it has the outcomes of the prepared transactions up to this grant? Their
+    /// clients may have their replies already.
+    WritesEnd(u64),
+}
+
+/// The answer to [`Control::WritesEnd`], or to [`Control::Fence`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WritesEnd {
+    /// The leader's last index.
+    At(Index),
+    /// The newest grant of those transactions that still lack their outcome.
+    BehindGrant(u64),
+}
+
+impl WritesEnd {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        match self {
+            WritesEnd::At(last) => fence_answer(last),
+            WritesEnd::BehindGrant(grant) => ControlAnswer::Refused.with(&grant.to_le_bytes()),
+        }
+    }
+
+    /// `None`: the bytes are no such answer.
+    pub fn decode(answer: &[u8]) -> Option<WritesEnd> {
+        match answer.strip_prefix(&[ControlAnswer::Refused as u8]) {
+            Some(grant) => Some(WritesEnd::BehindGrant(u64::from_le_bytes(grant.try_into().ok()?))),
+            None => fence_in_answer(answer).map(WritesEnd::At),
+        }
+    }
 }
 
 /// Asks which requests of a term have entries, from the number `oldest` on. Those entries come `after` the given one.
@@ -78,6 +108,7 @@ impl Control {
             Control::Inquiry(Inquiry { term, oldest, after }) => {
                 (9, [term.0, oldest, after.0].map(u64::to_le_bytes).concat())
             }
+            Control::WritesEnd(grant) => (10, grant.to_le_bytes().into()),
         };
         [&[VERSION, tag], &fields[..]].concat()
     }
@@ -100,6 +131,7 @@ impl Control {
                 let [term, oldest, after] = fields.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
                 Control::Inquiry(Inquiry { term: Term(term), oldest, after: Index(after) })
             }
+            [10, ref grant @ ..] => Control::WritesEnd(u64::from_le_bytes(grant.try_into().ok()?)),
             _ => return None,
         })
     }
@@ -198,6 +230,7 @@ mod tests {
             Control::Balance,
             Control::HoldBalancer,
             Control::Inquiry(inquiry),
+            Control::WritesEnd(7),
         ];
         for (tag, request) in (1..).zip(all) {
             assert_eq!((request.encode()[1], Control::decode(&request.encode())), (tag, Some(request)));

@@ -114,6 +114,13 @@ impl Table {
         holder.prepared.is_none().then_some(holder)
     }
 
+    /// The newest grant up to `grant_max` of a prepared holder that is not stuck.
+    pub(super) fn newest_prepared(&self, grant_max: u64) -> Option<u64> {
+        let is_open = |holder: &&Holder| holder.prepared.is_some() && holder.silent_reviews < STUCK_REVIEWS;
+        let grants = self.holders.values().filter(is_open).map(|holder| holder.grant);
+        grants.filter(|grant| *grant <= grant_max).max()
+    }
+
     pub(super) fn remove(&mut self, id: TransactionId) -> Option<Holder> {
         self.holders.remove(&id).inspect(|holder| self.wakes |= holder.is_wanted)
     }

@@ -148,6 +148,10 @@ impl<G: Guarded> Locks for G {
         self.participant().borrow().has_holders()
     }
 
+    fn newest_prepared(&self, grant_max: u64) -> Option<u64> {
+        self.participant().borrow().table.newest_prepared(grant_max)
+    }
+
     fn admit(&self, request: &[u8], arrival: Arrival) -> Passage {
         if let Some(step) = Step::decode(request) {
             return admit_step(self, step, arrival);

@@ -14,11 +14,15 @@
 //! travels with the question, and proves that the leader still leads. The end reaches the connection's shard
 //! through the same mailbox as the notices, and so behind them. One catch-up serves all connections that wait
 //! for it.
+//!
+//! A write over several groups is acknowledged before its Commits, which bring its notices. So the question is
+//! repeated until the log has the outcomes of the transactions that the first answer found prepared.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use raft::{GroupId, Index, Term, Time};
+use net::level::{Feature, Level};
+use raft::{GroupId, Term, Time};
 use redis::channels::Sort;
 use redis::events::Events;
 use redis::{ClusterView, Command, Login};
@@ -29,12 +33,16 @@ use crate::clients::bodies::{RequestBody, Requests};
 use crate::clients::front::Message;
 use node::app::Writer;
 use node::directory::Lapse;
-use node::request::control::{Control, fence_in_answer};
+use node::request::control::{Control, WritesEnd};
 use node::request::{Kind, Outcome, Purpose, ReplyTo, RequestHead, Ticket};
 use node::shard::front::Host;
 
+const OUTCOMES: Feature = Feature { what: "waiting for prepared transactions", needs: Level(5) };
+
 /// The pause before a leader is asked again after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The pause before it is asked again about a prepared transaction.
+const REPEAT_AFTER: Duration = Duration::from_millis(2);
 
 /// The catch-ups of a shard's groups, and the wishes of its connections.
 #[derive(Default)]
@@ -66,7 +74,7 @@ struct Question {
     /// The answers count only within this term: both must come from one leader, whose entries may not last.
     term: Term,
     is_confirmed: bool,
-    end: Option<Index>,
+    end: Option<WritesEnd>,
 }
 
 impl CatchUps {
@@ -108,9 +116,9 @@ impl CatchUps {
     pub(crate) fn on_answer(&mut self, now: Time, (group, number): (GroupId, u64), answer: Option<&[u8]>) {
         let Some(catch_up) = self.open.get_mut(&group) else { return };
         let Some(question) = &mut catch_up.question else { return };
-        match (number.checked_sub(question.number), answer, answer.and_then(fence_in_answer)) {
+        match (number.checked_sub(question.number), answer, answer.and_then(WritesEnd::decode)) {
             (Some(0), Some(_), _) => question.is_confirmed = true,
-            (Some(1), _, Some(end)) => question.end = Some(end),
+            (Some(1), _, Some(end)) => (question.end, catch_up.asks_at) = (Some(end), now + REPEAT_AFTER),
             (Some(_), ..) => (catch_up.question, catch_up.asks_at) = (None, now + RETRY_AFTER),
             (None, ..) => {}
         }
@@ -122,6 +130,9 @@ impl CatchUps {
         let (lapses, mut ended) = (host.directory().lapses(), Vec::new());
         // Without the entries of group 0 the node would not learn that keys have moved to a new group.
         let of_members = lapses.get(&GroupId(0)).copied().filter(|lapse| *lapse != Lapse::NoQuorum);
+        let awaits_outcomes =
+            host.directory().allows(&OUTCOMES).is_ok() && !runtime::mutant!("notices.commit_overtaken");
+        let ask_end = if awaits_outcomes { Control::WritesEnd(u64::MAX) } else { Control::Fence };
         self.open.retain(|&group, catch_up| {
             let lapse = lapses.get(&group).copied().or(of_members);
             if lapse.is_some() || host.table().is_retired(group) {
@@ -130,13 +141,30 @@ impl CatchUps {
             }
             let term = host.directory().groups.term(group);
             catch_up.question.take_if(|question| question.term != term);
-            if let Some(Question { is_confirmed: true, end: Some(end), .. }) = catch_up.question {
+            if let Some(question) = &mut catch_up.question
+                && let Some(WritesEnd::BehindGrant(grant)) = question.end
+            {
+                if catch_up.asks_at <= now {
+                    (question.end, self.has_more) = (None, true);
+                    self.requests.push(end_request(
+                        group,
+                        question.number,
+                        Control::WritesEnd(grant),
+                        deadline,
+                    ));
+                } else {
+                    host.wake_by(catch_up.asks_at);
+                }
+            }
+            if let Some(Question { is_confirmed: true, end: Some(WritesEnd::At(end)), .. }) =
+                catch_up.question
+            {
                 if host.delivered(group) < Some(end) {
                     self.has_more |= host.hasten_delivery(group);
                     return true;
                 }
                 ended.extend(catch_up.served.drain(..).map(|client| (client, None)));
-                catch_up.question = None;
+                (catch_up.question, catch_up.asks_at) = (None, now);
             }
             if catch_up.question.is_none() && catch_up.asks_at <= now {
                 catch_up.served.append(&mut catch_up.later);
@@ -146,7 +174,9 @@ impl CatchUps {
                 (self.asked, self.has_more) = (self.asked + 2, true);
                 catch_up.question =
                     Some(Question { number: self.asked, term, is_confirmed: false, end: None });
-                self.requests.extend(requests_of(group, self.asked, deadline));
+                let read = RequestBody::Command(Command::Answer { reply: b"+OK\r\n" });
+                self.requests.push((head(group, Kind::Read, self.asked, deadline), read));
+                self.requests.push(end_request(group, self.asked, ask_end, deadline));
             }
             true
         });
@@ -154,16 +184,19 @@ impl CatchUps {
     }
 }
 
-/// The two requests of a question.
-fn requests_of(group: GroupId, number: u64, deadline: Time) -> [(RequestHead, RequestBody<'static>); 2] {
-    let head = |kind, number| {
-        let ticket = Ticket::new(SocketId::NONE, number, Purpose::CatchUp(group));
-        RequestHead::new(group, kind, ReplyTo::Client(ticket), deadline)
-    };
-    [
-        (head(Kind::Read, number), RequestBody::Command(Command::Answer { reply: b"+OK\r\n" })),
-        (head(Kind::Control, number + 1), RequestBody::Owned(Control::Fence.encode())),
-    ]
+fn head(group: GroupId, kind: Kind, number: u64, deadline: Time) -> RequestHead {
+    let ticket = Ticket::new(SocketId::NONE, number, Purpose::CatchUp(group));
+    RequestHead::new(group, kind, ReplyTo::Client(ticket), deadline)
+}
+
+/// The second request of the question `number`.
+fn end_request(
+    group: GroupId,
+    number: u64,
+    ask: Control,
+    deadline: Time,
+) -> (RequestHead, RequestBody<'static>) {
+    (head(group, Kind::Control, number + 1, deadline), RequestBody::Owned(ask.encode()))
 }
 
 /// A command that may have to wait for a catch-up.

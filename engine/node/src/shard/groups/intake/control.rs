@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use raft::{FollowerStatus, GroupId, NodeId, Time, TransferError};
+use raft::{FollowerStatus, GroupId, Index, NodeId, Time, TransferError};
 use runtime::Disk;
 
 use super::Intake;
 use crate::base::level::Level;
 use crate::members::Command;
-use crate::request::control::{Control, ControlAnswer, fence_answer};
+use crate::request::control::{Control, ControlAnswer, WritesEnd, fence_answer};
 use crate::request::{Offer, Outcome, ReplyTo, RequestHead, encoded};
 use crate::shard::groups::leader::AwaitedSuccessor;
-use crate::shard::groups::replica::ReplicasWaiter;
+use crate::shard::groups::replica::{Replica, ReplicasWaiter};
 
 /// How long a command of the shard itself may take.
 const OWN_DEADLINE: Duration = Duration::from_secs(2);
@@ -38,12 +38,11 @@ impl<D: Disk> Intake<'_, D> {
             }
             (Some(Control::Fence), _) => {
                 replica.as_leader().fence(to);
-                // The asker waits until it has applied that entry.
-                if let ReplyTo::Peer { node, .. } = to {
-                    replica.raft_mut().tell_commit(|follower| follower == node);
-                }
-                Some(fence_answer(replica.raft().last()))
+                Some(fence_answer(last_for(replica, to)))
             }
+            (Some(Control::WritesEnd(grant)), _) => replica.newest_prepared(grant).map(|open| {
+                open.map_or_else(|| WritesEnd::At(last_for(replica, to)), WritesEnd::BehindGrant).encode()
+            }),
             // Until it has applied an entry of its own term, its state may lack acknowledged writes.
             (Some(Control::Serves), _) => {
                 (replica.applied().term == replica.raft().term()).then(|| ControlAnswer::Begun.with(&[]))
@@ -133,4 +132,13 @@ impl<D: Disk> Intake<'_, D> {
             _ => _ = self.turn.mesh.ask(0, (&head, &command.encode())),
         }
     }
+}
+
+/// The last index of a leader's log. The asker waits until it has applied that entry, so it learns of the
+/// newest commit at once.
+fn last_for(replica: &mut Replica, asker: ReplyTo) -> Index {
+    if let ReplyTo::Peer { node, .. } = asker {
+        replica.raft_mut().tell_commit(|follower| follower == node);
+    }
+    replica.raft().last()
 }

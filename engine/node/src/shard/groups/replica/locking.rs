@@ -57,6 +57,18 @@ impl Replica {
             && self.machine.with_locks(|locks| locks.is_any_held()) == Some(true)
     }
 
+    /// A leader's [newest prepared transaction](crate::app::Locks::newest_prepared). `None`: it does not know
+    /// its locks now.
+    pub(crate) fn newest_prepared(&mut self, grant_max: u64) -> Option<Option<u64>> {
+        match (self.knows_locks(), self.has_locks()) {
+            (true, false) => Some(None),
+            (true, true) if self.has_open_locks() => {
+                self.machine.with_locks(|locks| locks.newest_prepared(grant_max))
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) fn range_version(&self) -> RangeVersion {
         self.range_version
     }
