@@ -436,6 +436,21 @@ fn a_broken_link_silences_no_listener() {
 }
 
 #[test]
+fn no_side_of_a_partition_silences_a_listener() {
+    on_many_seeds(listener_scripts::no_side_of_a_partition_silences_a_listener);
+}
+
+#[test]
+fn a_node_that_hears_no_leader_closes_its_listeners() {
+    on_many_seeds(listener_scripts::a_node_that_hears_no_leader_closes_its_listeners);
+}
+
+#[test]
+fn a_pong_follows_the_invalidation_of_a_transaction() {
+    on_many_seeds(race_scripts::a_pong_follows_the_invalidation_of_a_transaction);
+}
+
+#[test]
 fn a_new_listener_hears_nothing_old() {
     on_many_seeds(listener_scripts::a_new_listener_hears_nothing_old);
 }

@@ -230,7 +230,7 @@ pub fn a_snapshot_passes_a_frozen_follower(mut random: Rng, trace: Trace) {
 }
 
 /// Six nodes. Group 0 and the tag `{b}` are on the first three, and the tag `{d}` is on the others.
-fn two_halves(random: &mut Rng, trace: Trace) -> Script {
+pub(super) fn two_halves(random: &mut Rng, trace: Trace) -> Script {
     let mut script = calm(random, trace, 6, |profile| {
         profile.regroups = true;
         profile.placement =

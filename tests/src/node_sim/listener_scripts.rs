@@ -5,10 +5,11 @@ use fastrand::Rng;
 use testkit::client::Value;
 
 use super::failover_scripts::{calm_leader, lines, three};
+use super::grey_scripts::two_halves;
 use super::listeners::Listeners;
 use super::machine::client_address;
 use super::placing_scripts::{placed, settle};
-use super::script::Script;
+use super::script::{GROUP, Script};
 use crate::core_sim::trace::Trace;
 
 /// The parts of three machines in one fault.
@@ -87,19 +88,28 @@ fn fill_disk(script: &mut Script, roles: Roles) {
     }
 }
 
-/// A follower whose disk is full or does not answer closes its listeners, and no other node does.
+/// A follower whose disk is full or does not answer closes its listeners, and no other node does. A new cache
+/// there is closed behind the reply to its first read.
 pub fn a_node_that_lags_closes_its_listeners(mut random: Rng, trace: Trace) {
     let mut script = begin(&mut random, trace, false);
-    let stall: Fault = |script, roles| script.slow_log(roles.victim, 25_000_000);
-    for fault in [fill_disk, stall] {
-        let roles = roles(&mut script);
-        let closers = listen_through(&mut script, roles, fault);
-        script.claim(closers == [roles.victim], &format!("listeners are closed at {closers:?}"));
-        script.disk(roles.victim).set_capacity(None);
+    let (calm, is_full) = (roles(&mut script), random.bool());
+    let stall: Fault = |script, roles| script.slow_log(roles.victim, 20_000_000);
+    let closers = listen_through(&mut script, calm, if is_full { fill_disk } else { stall });
+    script.claim(closers == [calm.victim], &format!("listeners are closed at {closers:?}"));
+    if is_full {
+        script.send(calm.victim, &lines(&["HELLO 3", "CLIENT TRACKING ON"]));
+        script.pass(500_000);
+        script.send_more(2, &lines(&["GET k1"]));
+        script.pass(500_000);
+        let seen = (script.is_connected(), script.replies(0));
+        script.claim(seen == (false, vec![Value::Bulk("1".into())]), &format!("a new cache sees {seen:?}"));
     }
-    let roles = roles(&mut script);
-    let closers = listen_through(&mut script, roles, |_, _| {});
-    script.claim(closers.is_empty(), &format!("after the faults, listeners are closed at {closers:?}"));
+    script.disk(calm.victim).set_capacity(None);
+    script.pass(5_000_000);
+    script.wait_has_all(calm.victim);
+    script.pass(1_000_000);
+    let closers = listen_through(&mut script, calm, |_, _| {});
+    script.claim(closers.is_empty(), &format!("after the fault, listeners are closed at {closers:?}"));
     script.end();
 }
 
@@ -142,6 +152,57 @@ pub fn a_broken_link_silences_no_listener(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// Each half of a partition keeps the quorum of one group. Only the half with group 0 goes on with messages.
+pub fn no_side_of_a_partition_silences_a_listener(mut random: Rng, trace: Trace) {
+    let mut script = two_halves(&mut random, trace);
+    script.until_done(0, "CONFIG SET notify-keyspace-events E$");
+    let mut listeners = Listeners::default();
+    for is_new in [true, false] {
+        [1, 4].into_iter().for_each(|machine| listeners.connect(&mut script, machine));
+        script.pass(500_000);
+        script.cut(&[3, 4, 5]);
+        for (machine, key) in [(3, "{d}n"), (0, "{b}n")] {
+            listeners.publish_in_script(&mut script, machine, key);
+            (0..if is_new { 1 } else { 4 }).for_each(|_| listeners.write(&mut script, machine));
+        }
+        if !is_new {
+            let counts = [0, 3].map(|machine| script.ask_at_once(machine, "PUBLISH news last"));
+            script.claim(counts == [Some(Value::Integer(1)), None], &format!("PUBLISH answers {counts:?}"));
+        }
+        listeners.check(&mut script);
+    }
+    script.send(4, &lines(&["HELLO 3", "CLIENT TRACKING ON", "GET {d}n"]));
+    script.pass(1_000_000);
+    let is_served = script.is_connected() && script.replies(3).len() == 3;
+    script.claim(is_served, "a cache of the keys in reach is not served");
+    script.heal();
+    script.end();
+}
+
+/// A follower with two broken links is the only sick node, so the leader that it does not hear stays.
+pub fn a_node_that_hears_no_leader_closes_its_listeners(mut random: Rng, trace: Trace) {
+    let mut script = placed(&mut random, trace, 5, 0);
+    script.until_done(0, "CONFIG SET notify-keyspace-events E$");
+    let [leader, victim, guest] = settle(&mut script);
+    let is_writer =
+        |machine: &usize| ![leader, victim].contains(machine) && script.world.is_holder(*machine, GROUP);
+    let writer = (0..5).find(is_writer).expect("the group has three holders");
+    let mut listeners = Listeners::default();
+    script.world.weather.cut(|from, to| {
+        [leader, guest].into_iter().any(|other| [(from, to), (to, from)].contains(&(victim, other)))
+    });
+    for _ in 0..2 {
+        [writer, victim].into_iter().for_each(|machine| listeners.connect(&mut script, machine));
+        script.pass(500_000);
+        listeners.write(&mut script, writer);
+        listeners.push(&mut script, writer);
+        let closers = Vec::from_iter(listeners.check(&mut script));
+        script.claim(closers == [victim], &format!("listeners are closed at {closers:?}"));
+    }
+    script.heal();
+    script.end();
+}
+
 /// A listener hears of no earlier write, although its node gets that write only later.
 pub fn a_new_listener_hears_nothing_old(mut random: Rng, trace: Trace) {
     let has_guest = random.bool();
@@ -164,29 +225,31 @@ fn is_invalidation(reply: &Value) -> bool {
     reply.items().and_then(|words| words.first()?.text()).is_some_and(|word| word == "invalidate")
 }
 
-/// A tracking client has the invalidation of an acknowledged write before its PONG, and that of its own write
-/// with the reply.
+/// A tracking client has the invalidation of an acknowledged write before its PONG, and with any other reply.
 pub fn invalidations_keep_up_with_replies(mut random: Rng, trace: Trace) {
     let has_guest = random.bool();
     let mut script = begin(&mut random, trace, has_guest);
     let Roles { leader, victim, .. } = roles(&mut script);
-    for (machine, is_own) in [(victim, false), (victim, true), (leader, false), (leader, true)] {
+    let commands = ["PING", "SET cached own", "GET other"];
+    for (machine, command) in [victim, leader].into_iter().flat_map(|at| commands.map(|line| (at, line))) {
         script.send(machine, &lines(&["HELLO 3", "CLIENT TRACKING ON", "GET cached"]));
         script.wait("the read", |script| script.world.caller.replies.len() == 3);
         script.slow_log(victim, 200_000);
         script.hear_late(victim, victim, 20_000);
-        if !is_own {
+        if !command.starts_with("SET") {
             script.put(leader, "cached", "theirs");
         }
-        let mut heard = script.send_more(3, &lines(&[if is_own { "SET cached own" } else { "PING" }]));
+        let mut heard = script.send_more(3, &lines(&[command]));
         let has_reply = |replies: &[Value]| replies.iter().any(|reply| !is_invalidation(reply));
         script.world.run_while(script.now_us() + 5_000_000, |world| !has_reply(&world.caller.replies));
-        if is_own {
-            script.pass(2_000); // one send may arrive in two packets
-        }
+        script.pass(2_000); // one send may arrive in two packets
         heard.extend(script.replies(0));
-        let order = Vec::from_iter(heard[3..].iter().map(is_invalidation));
-        script.claim(order == [!is_own, is_own], &format!("machine {machine} sends {:?}", &heard[3..]));
+        let is_right = match heard[3..].iter().map(is_invalidation).collect::<Vec<_>>()[..] {
+            [true, false] => !command.starts_with("SET"),
+            [false, true] => command != "PING",
+            _ => false,
+        };
+        script.claim(is_right, &format!("machine {machine} answers {command} with {:?}", &heard[3..]));
         script.heal();
         script.pass(1_000_000);
     }

@@ -73,6 +73,15 @@ impl Listeners {
         self.ask(script, machine, (&format!("PUBLISH news {name}"), &name), |it| it.kind == Kind::Messages);
     }
 
+    /// Publishes a new name through a machine, in a script that writes `key`.
+    pub(super) fn publish_in_script(&mut self, script: &mut Script, machine: usize, key: &str) {
+        self.writes += 1;
+        let name = format!("m{}", self.writes);
+        let line =
+            format!(r#"EVAL "redis.call('incr',KEYS[1]) redis.call('publish','news','{name}')" 1 {key}"#);
+        self.ask(script, machine, (&line, &name), |it| it.kind == Kind::Messages);
+    }
+
     /// Pushes an element for the blocked client of each machine.
     pub(super) fn push(&mut self, script: &mut Script, machine: usize) {
         for to in 0..script.world.machines.len() {

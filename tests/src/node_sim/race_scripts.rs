@@ -83,6 +83,23 @@ pub fn an_answered_transaction_is_seen(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A tracking client hears of a transaction that is answered before its PONG, though the Commit is late.
+pub fn a_pong_follows_the_invalidation_of_a_transaction(mut random: Rng, trace: Trace) {
+    let mut script = three(&mut random, trace);
+    for machine in [1, 2] {
+        reset(&mut script);
+        slow(&mut script, &[(0, 2, random.u64(60..80) * MS)]);
+        script.send(machine, &split("HELLO 3; CLIENT TRACKING ON; GET d"));
+        script.wait("the read", |script| script.world.caller.replies.len() == 3);
+        ask(&mut script, 0, COUNT);
+        script.send_more(3, &split("PING"));
+        let heard = script.replies(2);
+        let is_last = heard.len() == 2 && heard[1] == Value::Simple("PONG".into());
+        script.claim(is_last, &format!("machine {machine} sends {heard:?}"));
+    }
+    script.end();
+}
+
 /// What a transaction has read under a lock that is lost with its leader does not count.
 pub fn a_lost_lock_voids_its_reads(mut random: Rng, trace: Trace) {
     let mut script = three(&mut random, trace);
