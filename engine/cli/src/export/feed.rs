@@ -132,7 +132,8 @@ impl Listener {
     fn run(&mut self, requested: &Receiver<()>, answer: &Sender<io::Result<Changed>>) -> io::Result<()> {
         loop {
             match requested.recv_timeout(READ_INTERVAL) {
-                Err(RecvTimeoutError::Timeout) => self.exchange(&[b"PING"])?,
+                // The node answers this by itself. For a PING it would ask the leaders of all groups.
+                Err(RecvTimeoutError::Timeout) => self.exchange(&[b"CLIENT", b"ID"])?,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 Ok(()) => {
                     // This changes nothing, and each shard answers it behind the changes that it has passed on.
