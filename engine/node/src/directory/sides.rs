@@ -1,4 +1,4 @@
-//! The side of a partition on which this node stands. Published messages pass no group, so the quorum of a group
+//! The side of a partition on which this node stands. Published messages pass no group, so a group's quorum
 //! does not keep two sides from accepting them. Of all sides that are not alone, at most one is no minority.
 
 use raft::GroupId;

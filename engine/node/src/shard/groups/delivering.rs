@@ -14,7 +14,7 @@ impl Groups {
         hosted.router.guest().map_or(Some(hosted.delivery.taken), |guest| guest.told)
     }
 
-    /// Has a guest ask for the group's progress now. A poll without events is otherwise answered after a
+    /// Sends a guest's poll for the group's progress now. A poll without events is otherwise answered after a
     /// second.
     pub(in crate::shard) fn hasten_delivery(
         &mut self,

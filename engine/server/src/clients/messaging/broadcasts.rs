@@ -46,7 +46,7 @@ struct Open {
     counts: SubscriberCounts,
     /// The parts that are still to come.
     missing: usize,
-    /// The parts with counts that a message still needs: those of this node's shards, and of a quorum of nodes.
+    /// The parts with counts that a message still needs: those of this node's shards and a quorum of nodes.
     needed: usize,
     /// The parts with counts that a message to other nodes needs to have reached all of them.
     unconfirmed: usize,
@@ -113,7 +113,7 @@ impl Clients {
             );
             missing += 1;
         }
-        // The writes of a script or a transaction have taken effect, so a short loss of links must not fail it.
+        // The writes of a script or transaction have taken effect, so a short loss of links must not fail it.
         let needs_quorum = reach.nodes
             && match **what {
                 Broadcast::Publish { .. } => true,

@@ -53,7 +53,7 @@ impl Clients {
         self.connections.touch(index);
     }
 
-    /// Releases a reply whose messages have been sent. If no quorum has confirmed them, that error replaces it.
+    /// Releases a reply whose messages are sent. If no quorum has confirmed them, an error replaces it.
     #[cold]
     pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64, answer: &[u8]) {
         let Some(index) = self.connections.find(socket) else { return };

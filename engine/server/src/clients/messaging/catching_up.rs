@@ -15,8 +15,8 @@
 //! through the same mailbox as the notices, and so behind them. One catch-up serves all connections that wait
 //! for it.
 //!
-//! A write over several groups is acknowledged before its Commits, which bring its notices. So the question is
-//! repeated until the log has the outcomes of the transactions that the first answer found prepared.
+//! A write over several groups is acknowledged before its Commits, which bring its notices. So the question
+//! is repeated until the log has the outcomes of the transactions that the first answer found prepared.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -41,7 +41,9 @@ const OUTCOMES: Feature = Feature { what: "waiting for prepared transactions", n
 
 /// The pause before a leader is asked again after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The pause before it is asked again about a prepared transaction.
+/// After this many failures a group counts as one without a leader. The leader of a stopped group fails all.
+const FAILURES_MAX: u32 = 50;
+/// The pause before a leader is asked again about a prepared transaction.
 const REPEAT_AFTER: Duration = Duration::from_millis(2);
 
 /// The catch-ups of a shard's groups, and the wishes of its connections.
@@ -66,6 +68,8 @@ struct CatchUp {
     later: Vec<Writer>,
     question: Option<Question>,
     asks_at: Time,
+    /// The number of questions in a row that have failed.
+    failures: u32,
 }
 
 /// A read and a request for the end of the log. Their tickets have `number` and the number after it.
@@ -88,7 +92,7 @@ impl CatchUps {
         self.wanted.len() + self.open.len()
     }
 
-    /// Has a connection wait for groups, and returns their number.
+    /// Registers a connection's wait for groups, and returns their number.
     fn want(&mut self, socket: SocketId, groups: impl Iterator<Item = GroupId>) -> usize {
         let before = self.wanted.len();
         self.wanted.extend(groups.map(|group| (group, socket)));
@@ -119,7 +123,10 @@ impl CatchUps {
         match (number.checked_sub(question.number), answer, answer.and_then(WritesEnd::decode)) {
             (Some(0), Some(_), _) => question.is_confirmed = true,
             (Some(1), _, Some(end)) => (question.end, catch_up.asks_at) = (Some(end), now + REPEAT_AFTER),
-            (Some(_), ..) => (catch_up.question, catch_up.asks_at) = (None, now + RETRY_AFTER),
+            (Some(_), ..) => {
+                (catch_up.question, catch_up.asks_at) = (None, now + RETRY_AFTER);
+                catch_up.failures += 1;
+            }
             (None, ..) => {}
         }
     }
@@ -134,7 +141,8 @@ impl CatchUps {
             host.directory().allows(&OUTCOMES).is_ok() && !runtime::mutant!("notices.commit_overtaken");
         let ask_end = if awaits_outcomes { Control::WritesEnd(u64::MAX) } else { Control::Fence };
         self.open.retain(|&group, catch_up| {
-            let lapse = lapses.get(&group).copied().or(of_members);
+            let failed = (catch_up.failures >= FAILURES_MAX).then_some(Lapse::NoLeader);
+            let lapse = lapses.get(&group).copied().or(of_members).or(failed);
             if lapse.is_some() || host.table().is_retired(group) {
                 ended.extend(catch_up.served.iter().chain(&catch_up.later).map(|client| (*client, lapse)));
                 return false;
@@ -146,12 +154,8 @@ impl CatchUps {
             {
                 if catch_up.asks_at <= now {
                     (question.end, self.has_more) = (None, true);
-                    self.requests.push(end_request(
-                        group,
-                        question.number,
-                        Control::WritesEnd(grant),
-                        deadline,
-                    ));
+                    let again = Control::WritesEnd(grant);
+                    self.requests.push(end_request(group, question.number, again, deadline));
                 } else {
                     host.wake_by(catch_up.asks_at);
                 }
@@ -164,7 +168,7 @@ impl CatchUps {
                     return true;
                 }
                 ended.extend(catch_up.served.drain(..).map(|client| (client, None)));
-                (catch_up.question, catch_up.asks_at) = (None, now);
+                (catch_up.question, catch_up.asks_at, catch_up.failures) = (None, now, 0);
             }
             if catch_up.question.is_none() && catch_up.asks_at <= now {
                 catch_up.served.append(&mut catch_up.later);
@@ -230,7 +234,7 @@ impl Clients {
         self.view.setup().settings.events != Events::default() || !self.directory.access.is_settled()
     }
 
-    /// Has the command at offset `start` of this turn's arrival wait for a catch-up, if it needs one. Returns
+    /// Holds the command at offset `start` of this turn's arrival for a catch-up, if it needs one. Returns
     /// whether it waits.
     #[inline]
     pub(crate) fn holds_for_notices(&mut self, index: usize, words: &[&[u8]], start: usize) -> bool {
@@ -295,9 +299,8 @@ impl Clients {
         }
     }
 
-    /// Has the replies to a tracking client's answered requests wait for the invalidations of all earlier
-    /// writes. A reply can show any of those writes, and the client would go on to read an older value from its
-    /// cache.
+    /// Holds the replies to a tracking client's answered requests for the invalidations of all earlier
+    /// writes. A reply can show such a write, and the client would go on to read an older cached value.
     #[cold]
     pub(crate) fn hold_for_invalidations(&mut self, index: usize) {
         let client = &mut self.connections[index];

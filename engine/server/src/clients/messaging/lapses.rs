@@ -56,7 +56,7 @@ impl Clients {
         });
     }
 
-    /// Dismisses the subscribers of a node in a minority. With a quorum of every group it dismisses them once:
+    /// Dismisses the subscribers of a node in a minority. A side with all groups dismisses them once:
     /// a majority may have confirmed messages before it found itself alone.
     pub(super) fn follow_side(&mut self) {
         let (side, gaps) = (self.directory.side(), &mut self.messaging.gaps);
