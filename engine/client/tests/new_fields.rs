@@ -116,3 +116,82 @@ fn a_value_in_an_unknown_field_is_refused_also_in_a_query_and_without_a_new_vers
         assert!(matches!(handle.query_blocking(&search), Err(QueryError::NotKnown(_))));
     }
 }
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged<T> {
+    Search(T),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged<T> {
+    Number(u8),
+    Search(T),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Flattened<T> {
+    #[serde(flatten)]
+    search: T,
+}
+
+/// Whether a leader whose type is `L` takes a value as a command, and as a query.
+fn takes<L, S>(sent: S) -> [bool; 2]
+where
+    L: Serialize + DeserializeOwned + 'static,
+    S: Serialize + DeserializeOwned + 'static,
+{
+    let test = Test::new(Echo::<L, L, 1>(PhantomData));
+    let handle = Handle::<Echo<S, S, 1>>::new(test.group());
+    let is_refused = matches!(handle.query_blocking(&sent), Err(QueryError::NotKnown(_)));
+    [handle.propose_blocking(&sent).err() != Some(ProposeError::NotKnown), !is_refused]
+}
+
+#[test]
+fn an_unknown_field_is_found_within_tagged_untagged_and_flattened_types() {
+    for limit in [None, Some(5)] {
+        let search = || NewSearch { word: "word".into(), limit, ..NewSearch::default() };
+        let list = vec![Tagged::Search(NewSearch::default()), Tagged::Search(search())];
+        let taken = [
+            takes::<Tagged<OldSearch>, _>(Tagged::Search(search())),
+            takes::<Untagged<OldSearch>, _>(Untagged::Search(search())),
+            takes::<Flattened<OldSearch>, _>(Flattened { search: search() }),
+            takes::<Vec<Tagged<OldSearch>>, _>(list),
+        ];
+        assert_eq!(taken, [[limit.is_none(); 2]; 4]);
+    }
+}
+
+/// A struct with a tag writes that, and never reads it.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind")]
+struct RenamedSearch {
+    #[serde(alias = "word")]
+    text: String,
+    #[serde(skip_serializing)]
+    #[expect(dead_code, reason = "it is only decoded")]
+    limit: Option<u32>,
+    #[serde(default)]
+    skipped: HashSet<String>,
+}
+
+#[test]
+fn a_field_that_is_read_under_an_alias_or_written_otherwise_is_not_taken_for_dropped() {
+    for is_exact in [false, true] {
+        let skipped = Vec::from_iter((0..20).map(|number: u8| number.to_string()));
+        let search = NewSearch { word: "word".into(), limit: Some(5), is_exact, skipped };
+        assert_eq!(takes::<Tagged<RenamedSearch>, _>(Tagged::Search(search)), [!is_exact; 2]);
+    }
+    let own = RenamedSearch { text: "word".into(), limit: None, skipped: HashSet::new() };
+    assert_eq!(takes::<RenamedSearch, _>(own), [true; 2]);
+}
+
+#[test]
+fn a_new_field_is_not_dropped_if_the_version_has_risen_by_more_than_one() {
+    let older = Test::new(Echo::<OldOrder, OldOrder, 1>(PhantomData));
+    let updated = Test::replay(Echo::<NewOrder, OldOrder, 3>(PhantomData), &older.log()).unwrap();
+    let ship = |days| NewOrder::Ship { tags: HashSet::new(), counts: HashMap::new(), days };
+    let replies = [3, 0, 1].map(|days| updated.handle().propose_blocking(&ship(days)));
+    assert_eq!(replies, [Ok(ship(3)), Err(ProposeError::NotKnown), Err(ProposeError::NotKnown)]);
+}

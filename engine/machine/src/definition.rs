@@ -4,7 +4,7 @@ use raft::EntryId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::format::{Format, FormatError, UnknownFields};
+use crate::format::{Format, FormatError, Reading};
 use crate::state::{Footprint, NotYet, Past, Span, Tx, View};
 
 /// A group's state machine: functions over an ordered map of bytes, which the engine stores and replicates.
@@ -123,12 +123,14 @@ pub trait Machine: 'static {
 
 /// The reader of an older version's commands, which makes present commands `C` of them.
 #[derive(Debug)]
-pub struct Older<C>(pub(crate) fn(Format, &[u8], UnknownFields) -> Result<C, FormatError>);
+pub struct Older<C>(pub(crate) Reader<C>);
+
+type Reader<C> = fn(Format, &[u8]) -> Result<(C, Reading), FormatError>;
 
 impl<C> Older<C> {
     /// Reads commands as `T`. That is `C` itself if the type has not changed.
     pub fn of<T: DeserializeOwned + Into<C>>() -> Older<C> {
-        Older(|format, bytes, unknown| format.decode_with::<T>(bytes, unknown).map(T::into))
+        Older(|format, bytes| format.read::<T>(bytes).map(|(command, reading)| (command.into(), reading)))
     }
 }
 

@@ -4,7 +4,7 @@
 //! but not whether that field is at its default.
 
 use crate::definition::Machine;
-use crate::format::{Format, FormatError, UnknownFields, are_alike};
+use crate::format::{Format, FormatError, are_alike};
 
 /// What the version before its sender's makes of a command. It stands where the leader writes the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,9 +25,10 @@ impl Fit {
             Format::Named.encode(&command.ok()?, &mut bytes).ok().map(|()| bytes)
         };
         // A type need not read all that it writes, so the measure is what this version reads.
-        let is_whole = encoded(older.0(Format::Named, body, UnknownFields::Skip)).is_some_and(|then| {
-            then == body || encoded(Format::Named.decode(body)).is_some_and(|now| are_alike(&then, &now))
-        });
+        let is_whole =
+            encoded(older.0(Format::Named, body).map(|(command, _)| command)).is_some_and(|then| {
+                then == body || encoded(Format::Named.decode(body)).is_some_and(|now| are_alike(&then, &now))
+            });
         Some(if is_whole { Fit::Whole } else { Fit::Lossy })
     }
 

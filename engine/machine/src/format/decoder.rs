@@ -1,11 +1,11 @@
 //! Reads the named format.
 
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use super::{
-    BYTES, DEPTH_MAX, END, F32, F64, FALSE, FormatError, LIST, MAP, NEGATIVE, NONE, SOME, TEXT, TRUE, UNIT,
-    UNSIGNED, UnknownFields,
+    BYTES, DEPTH_MAX, END, F32, F64, FALSE, FormatError, LIST, MAP, NEGATIVE, NONE, Reading, SOME, TEXT,
+    TRUE, UNIT, UNSIGNED,
 };
 
 type Decoded<T> = Result<T, FormatError>;
@@ -13,26 +13,17 @@ type Decoded<T> = Result<T, FormatError>;
 pub(super) struct Decoder<'b> {
     pub(super) rest: &'b [u8],
     pub(super) depth: usize,
-    pub(super) unknown: UnknownFields,
+    pub(super) reading: Reading,
 }
 
 fn cut_off() -> FormatError {
     FormatError::new("the value is cut off")
 }
 
-/// Whether a value is zero, false, `None` or empty.
-fn is_empty(value: &[u8]) -> bool {
-    match value {
-        [0 | FALSE | NONE | UNIT] | [TEXT | BYTES, 0] | [LIST | MAP, END] => true,
-        [F32 | F64, number @ ..] => number.iter().all(|byte| *byte == 0),
-        _ => false,
-    }
-}
-
 impl<'b> Decoder<'b> {
     #[inline]
     pub(super) fn of(bytes: &'b [u8]) -> Decoder<'b> {
-        Decoder { rest: bytes, depth: 0, unknown: UnknownFields::Skip }
+        Decoder { rest: bytes, depth: 0, reading: Reading::Whole }
     }
 
     #[inline]
@@ -83,12 +74,9 @@ impl<'b> Decoder<'b> {
             .then_some(value)
             .ok_or_else(|| FormatError::new("the value has more elements than its type"))
     }
-}
 
-impl<'b> Deserializer<'b> for &mut Decoder<'b> {
-    type Error = FormatError;
-
-    fn deserialize_any<V: Visitor<'b>>(self, visitor: V) -> Decoded<V::Value> {
+    /// Gives the next value to a visitor.
+    fn visit<V: Visitor<'b>>(&mut self, visitor: V) -> Decoded<V::Value> {
         match self.take::<1>()?[0] {
             small @ ..UNSIGNED => visitor.visit_u64(small.into()),
             UNSIGNED => {
@@ -119,6 +107,32 @@ impl<'b> Deserializer<'b> for &mut Decoder<'b> {
         }
     }
 
+    /// Takes the bytes of the next value.
+    pub(super) fn skip(&mut self) -> Option<&'b [u8]> {
+        let before = self.rest;
+        self.visit(IgnoredAny).ok().map(|_| &before[..before.len() - self.rest.len()])
+    }
+}
+
+/// Defines the methods with which a type asks for a value of a known kind.
+macro_rules! visit {
+    ($($method:ident($($unused:ty),*))*) => { $(
+        #[inline]
+        fn $method<V: Visitor<'b>>(self, $(_: $unused,)* visitor: V) -> Decoded<V::Value> {
+            self.visit(visitor)
+        }
+    )* };
+}
+
+impl<'b> Deserializer<'b> for &mut Decoder<'b> {
+    type Error = FormatError;
+
+    /// A type asks so for a value that it skips, or that it buffers and may skip later.
+    fn deserialize_any<V: Visitor<'b>>(self, visitor: V) -> Decoded<V::Value> {
+        self.reading = Reading::Loose;
+        self.visit(visitor)
+    }
+
     fn deserialize_option<V: Visitor<'b>>(self, visitor: V) -> Decoded<V::Value> {
         if self.takes(NONE) {
             return visitor.visit_none();
@@ -137,23 +151,20 @@ impl<'b> Deserializer<'b> for &mut Decoder<'b> {
         } else if self.takes(MAP) {
             self.inside(|pair| visitor.visit_enum(MapAccessDeserializer::new(pair)))
         } else {
-            self.deserialize_any(visitor)
+            self.visit(visitor)
         }
     }
 
-    fn deserialize_ignored_any<V: Visitor<'b>>(self, visitor: V) -> Decoded<V::Value> {
-        let (before, unknown) = (self.rest, self.unknown);
-        let value = (&mut *self).deserialize_any(visitor)?;
-        if unknown == UnknownFields::SkipEmpty && !is_empty(&before[..before.len() - self.rest.len()]) {
-            return Err(FormatError::new("it has a value in a field that this version does not know"));
-        }
-        Ok(value)
-    }
+    serde::forward_to_deserialize_any! { <V: Visitor<'b>> ignored_any }
 
-    serde::forward_to_deserialize_any! {
-        <V: Visitor<'b>>
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier
+    visit! {
+        deserialize_bool() deserialize_char() deserialize_f32() deserialize_f64()
+        deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
+        deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
+        deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
+        deserialize_unit() deserialize_unit_struct(&str) deserialize_identifier()
+        deserialize_seq() deserialize_tuple(usize) deserialize_tuple_struct(&str, usize)
+        deserialize_map() deserialize_struct(&str, &[&str])
     }
 }
 

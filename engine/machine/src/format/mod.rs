@@ -4,6 +4,7 @@
 //! commands of released machines without a word.
 
 mod decoder;
+mod dropped;
 mod encoder;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use std::fmt::Display;
 use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::dropped::read_whole;
 pub(crate) use self::unordered::are_alike;
 
 /// Smaller bytes stand for themselves, as numbers.
@@ -94,12 +96,13 @@ pub enum Format {
     Named,
 }
 
-/// What a reader does with a field that its type lacks.
+/// How a type has read a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UnknownFields {
-    Skip,
-    /// It skips only a value that is zero, false, `None` or empty, since it cannot know the field's default.
-    SkipEmpty,
+pub(crate) enum Reading {
+    /// It has asked for each part by its kind.
+    Whole,
+    /// It has skipped or buffered some part, and so may have [dropped] a field.
+    Loose,
 }
 
 impl Format {
@@ -119,21 +122,22 @@ impl Format {
     /// # Errors
     /// The bytes are not of this type.
     pub fn decode<'b, T: Deserialize<'b>>(self, bytes: &'b [u8]) -> Result<T, FormatError> {
-        self.decode_with(bytes, UnknownFields::Skip)
+        self.read(bytes).map(|(value, _)| value)
     }
 
-    /// [`Format::decode`] with a rule for unknown fields.
-    pub(crate) fn decode_with<'b, T: Deserialize<'b>>(
-        self,
-        bytes: &'b [u8],
-        unknown: UnknownFields,
-    ) -> Result<T, FormatError> {
-        let mut decoder = decoder::Decoder { unknown, ..decoder::Decoder::of(bytes) };
+    /// [`Format::decode`], which also says how the type has read the value.
+    #[inline]
+    pub(crate) fn read<'b, T: Deserialize<'b>>(self, bytes: &'b [u8]) -> Result<(T, Reading), FormatError> {
+        let mut decoder = decoder::Decoder::of(bytes);
         let (value, rest) = match self {
             Format::Named => (T::deserialize(&mut decoder)?, decoder.rest),
             Format::Postcard => postcard::take_from_bytes(bytes).map_err(FormatError::of_postcard_reader)?,
         };
-        if rest.is_empty() { Ok(value) } else { Err(FormatError::new("bytes are left behind the value")) }
+        if rest.is_empty() {
+            Ok((value, decoder.reading))
+        } else {
+            Err(FormatError::new("bytes are left behind the value"))
+        }
     }
 }
 

@@ -1,8 +1,5 @@
 //! Compares two named values of one type. A `HashMap` or a `HashSet` writes its elements in a random order.
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-
 use super::decoder::Decoder;
 use super::{END, LIST, MAP, SOME};
 
@@ -17,10 +14,8 @@ enum Sorted<'b> {
 impl<'b> Sorted<'b> {
     /// The recursion is bounded, since only the output of the encoder is read.
     fn read(decoder: &mut Decoder<'b>) -> Option<Sorted<'b>> {
-        let before = decoder.rest;
         let Some(tag) = [SOME, LIST, MAP].into_iter().find(|tag| decoder.takes(*tag)) else {
-            IgnoredAny::deserialize(&mut *decoder).ok()?;
-            return Some(Sorted::Scalar(&before[..before.len() - decoder.rest.len()]));
+            return decoder.skip().map(Sorted::Scalar);
         };
         let (mut elements, width) = (Vec::new(), if tag == MAP { 2 } else { 1 });
         while if tag == SOME { elements.is_empty() } else { !decoder.takes(END) } {

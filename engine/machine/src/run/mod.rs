@@ -38,7 +38,7 @@ use crate::call::reply::{self, NoValue};
 use crate::call::request::{self, Logged, Query};
 use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
-use crate::format::{Format, FormatError, UnknownFields};
+use crate::format::{Format, FormatError, read_whole};
 use crate::state::reserved::Reserved;
 use crate::state::{Cursors, DatedWrites, Dating, Growth, Keys, NotYet, Tx, View, Writes, next_revision};
 use audit::Audit;
@@ -407,7 +407,7 @@ impl<M: Machine> Runner<M> {
             self.head.history.page(keys, &self.tail, prefix, after, self.head.revision)
         };
         match Query::decode::<M>(query) {
-            Some(Query::Own(format, bytes)) => match format.decode_with(bytes, UnknownFields::SkipEmpty) {
+            Some(Query::Own(format, bytes)) => match read_whole(bytes, |sent| format.read(sent)) {
                 Ok(query) => {
                     let cursors = Cursors::new(keys);
                     let view = View::new(&cursors, self.version(versions));

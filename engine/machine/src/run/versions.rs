@@ -3,7 +3,7 @@
 use crate::call::fit::Fit;
 use crate::call::request::Logged;
 use crate::definition::{Machine, Older};
-use crate::format::{FormatError, UnknownFields};
+use crate::format::{self, FormatError};
 
 /// The versions of a cluster's machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,24 +41,24 @@ pub(super) fn reader<M: Machine>(version: u32) -> Result<Older<M::Command>, Form
 }
 
 pub(super) fn read<M: Machine>(version: u32, logged: &Logged<'_>) -> Result<M::Command, FormatError> {
-    reader::<M>(version)?.0(logged.format, logged.body, UnknownFields::Skip)
+    reader::<M>(version)?.0(logged.format, logged.body).map(|(command, _)| command)
 }
 
 /// Reads a command that a leader is about to log as `version`, and refuses one that would lose a value.
 pub(super) fn read_whole<M: Machine>(version: u32, logged: &Logged<'_>) -> Result<M::Command, FormatError> {
-    let unknown = match logged.fit {
+    match logged.fit {
         // A leader has stamped it, and so checked it, before it came back for another try.
-        None if logged.unix_ms > 0 => UnknownFields::Skip,
-        _ if crate::mutant!("machine.field_dropped") => UnknownFields::Skip,
+        None if logged.unix_ms > 0 => read::<M>(version, logged),
+        _ if crate::mutant!("machine.field_dropped") => read::<M>(version, logged),
         Some((sender, Fit::Lossy)) if version < sender => {
-            return Err(FormatError::new(format_args!(
-                "it needs version {sender}, and {version} is in force"
-            )));
+            Err(FormatError::new(format_args!("it needs version {sender}, and {version} is in force")))
         }
-        Some((sender, Fit::Whole)) if sender.checked_sub(1) == Some(version) => UnknownFields::Skip,
-        _ => UnknownFields::SkipEmpty,
-    };
-    reader::<M>(version)?.0(logged.format, logged.body, unknown)
+        Some((sender, Fit::Whole)) if sender.checked_sub(1) == Some(version) => read::<M>(version, logged),
+        _ => {
+            let Older(read) = reader::<M>(version)?;
+            format::read_whole(logged.body, |sent| read(logged.format, sent))
+        }
+    }
 }
 
 /// Why this program cannot apply the entries behind a state of version `of_state`.
