@@ -177,12 +177,16 @@ pub fn add_id(command: &mut Vec<u8>, id: &[u8], sequence: u64) {
     }
 }
 
+/// The name of a lane: the random id of a client's session, and the number of its group or range.
+#[doc(hidden)]
+pub type LaneName = (u128, u64);
+
 /// The place of a command in its *lane*, which holds the writes of one client to one group or range.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     /// The name of the lane.
-    pub lane: [u8; 24],
+    pub lane: LaneName,
     /// The command's number. The numbers of a lane rise, with gaps.
     pub number: u64,
     /// The number of the last earlier write that the client still awaits, or 0.
@@ -196,8 +200,10 @@ impl Place {
     /// Takes it from the end of a command.
     fn take(command: &mut &[u8]) -> Option<Place> {
         let mut own = command.split_off(command.len().checked_sub(Place::BYTES)?..)?;
-        let (lane, number, after) = (take(&mut own)?, take(&mut own)?, take(&mut own)?);
-        Some(Place { lane, number: u64::from_le_bytes(number), after: u64::from_le_bytes(after) })
+        let session = u128::from_le_bytes(take(&mut own)?);
+        let [target, number, after] =
+            [take(&mut own)?, take(&mut own)?, take(&mut own)?].map(u64::from_le_bytes);
+        Some(Place { lane: (session, target), number, after })
     }
 }
 
@@ -208,9 +214,10 @@ pub fn set_place(command: &mut Vec<u8>, place: Option<Place>) {
         command[0] &= !NUMBERED;
         command.truncate(command.len() - Place::BYTES);
     }
-    if let Some(Place { lane, number, after }) = place {
+    if let Some(Place { lane: (session, target), number, after }) = place {
         command[0] |= NUMBERED;
-        command.extend(lane.into_iter().chain(number.to_le_bytes()).chain(after.to_le_bytes()));
+        command.extend_from_slice(&session.to_le_bytes());
+        command.extend_from_slice([target, number, after].map(u64::to_le_bytes).as_flattened());
     }
 }
 

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::changes::{Past, Written, encode_under};
 use crate::call::reply::{self, NoValue};
-use crate::call::request::{self, Logged, Query};
+use crate::call::request::{self, Logged, Place, Query};
 use crate::call::{put_sized, take_sized};
 use crate::definition::{Entry, Machine};
 use crate::format::{Format, FormatError, read_whole};
@@ -43,6 +43,7 @@ use crate::state::reserved::Reserved;
 use crate::state::{Cursors, DatedWrites, Dating, Growth, Keys, NotYet, Tx, View, Writes, next_revision};
 use audit::Audit;
 use history::{History, Tail};
+use lanes::Lanes;
 pub use versions::Versions;
 
 /// A machine with the state of its group that is not in the keys.
@@ -52,6 +53,7 @@ pub struct Runner<M> {
     audit: Audit,
     /// The newest entries of the history.
     tail: Vec<u8>,
+    lanes: Lanes,
 }
 
 /// The part of that state which follows from the log alone. A clone allocates nothing.
@@ -78,9 +80,10 @@ struct Head {
     growth: Option<Arc<Growth>>,
 }
 
-/// What a checkpoint has of a runner. Only a group with dated keys has the third part, the tail.
+/// What a checkpoint has of a runner. The third part is the tail. Parts that a group does not use are left
+/// out at the end.
 #[derive(Default, Deserialize)]
-struct SavedRunner(Head, Audit, #[serde(default, with = "serde_bytes")] Vec<u8>);
+struct SavedRunner(Head, Audit, #[serde(default, with = "serde_bytes")] Vec<u8>, #[serde(default)] Lanes);
 
 /// What an entry does. Nothing has changed until its writes are stored, and [`Runner::commit`] has the rest.
 pub struct Effect<'b> {
@@ -100,6 +103,8 @@ pub struct Effect<'b> {
     /// From this byte on, `changes` are not in `writes`.
     dated_at: usize,
     tail: Tail,
+    /// The place to which the command moves its lane.
+    place: Option<Place>,
 }
 
 impl Effect<'_> {
@@ -195,7 +200,13 @@ fn foreign<M: Machine>() -> FormatError {
 impl<M: Machine> Runner<M> {
     /// The machine of an empty group.
     pub fn new(machine: M) -> Runner<M> {
-        Runner { machine, head: Head::default(), audit: Audit::default(), tail: Vec::new() }
+        Runner {
+            machine,
+            head: Head::default(),
+            audit: Audit::default(),
+            tail: Vec::new(),
+            lanes: Lanes::default(),
+        }
     }
 
     /// The time of the last entry.
@@ -341,7 +352,8 @@ impl<M: Machine> Runner<M> {
         (tx.has_revisions, tx.dated) = (head.version.is_some(), head.dating.map(DatedWrites::from));
         tx.growth = self.head.growth.as_deref().filter(|growth| !growth.is_blank());
         let (mut reply, mut dropped, mut hashes) = (Vec::new(), &[][..], &[][..]);
-        let misplaced = lanes::check(keys, entry.unix_ms, logged.place.as_ref())?;
+        let misplaced =
+            logged.place.as_ref().map_or(Ok(None), |place| self.lanes.check(keys, entry.unix_ms, place))?;
         let has_run = if logged.is_tick {
             versions::reader::<M>(written_as)?;
             hashes = logged.body;
@@ -365,12 +377,23 @@ impl<M: Machine> Runner<M> {
             true
         };
         let dropped_timer = (!dropped.is_empty()).then(|| Reserved::parts(dropped).1);
-        let (writes, changes, hash, dated_at) = Default::default();
-        let mut effect =
-            Effect { writes, changes, reply, dropped_timer, head, hash, hashes, dated_at, tail: Tail::Stays };
+        let (writes, changes, hash, dated_at, place) = Default::default();
+        let mut effect = Effect {
+            writes,
+            changes,
+            reply,
+            dropped_timer,
+            head,
+            hash,
+            hashes,
+            dated_at,
+            tail: Tail::Stays,
+            place,
+        };
         effect.complete(self, tx, &logged, has_run.then_some(id.index.0));
         if let (Some(place), None) = (&logged.place, misplaced) {
-            lanes::advance(entry.unix_ms, place, &mut effect.writes);
+            self.lanes.make_room(entry.unix_ms, place, &mut effect.writes);
+            effect.place = Some(*place);
         }
         Ok(effect)
     }
@@ -385,6 +408,9 @@ impl<M: Machine> Runner<M> {
     pub fn commit_whole(&mut self, effect: Effect<'_>) -> Vec<u8> {
         self.head = effect.head;
         effect.tail.commit(&mut self.tail, self.head.revision, &effect.changes);
+        if let Some(place) = &effect.place {
+            self.lanes.advance(place);
+        }
         self.audit.compare(effect.hashes, self.head.unix_ms);
         if let Some((index, hash)) = effect.hash {
             self.audit.add(index, hash, self.head.unix_ms);
@@ -450,11 +476,13 @@ impl<M: Machine> Runner<M> {
     }
 
     fn save_as(&self, head: &Head) -> Vec<u8> {
-        let (Runner { audit, tail, .. }, mut bytes) = (self, Vec::new());
+        let (Runner { audit, tail, lanes, .. }, mut bytes) = (self, Vec::new());
+        let tail = serde_bytes::Bytes::new(tail);
         let written = match (head.version, head.dating) {
             (None, _) => Ok(()),
+            _ if !lanes.is_empty() => Format::Named.encode(&(head, audit, tail, lanes), &mut bytes),
             (_, None) => Format::Named.encode(&(head, audit), &mut bytes),
-            (_, Some(_)) => Format::Named.encode(&(head, audit, serde_bytes::Bytes::new(tail)), &mut bytes),
+            (_, Some(_)) => Format::Named.encode(&(head, audit, tail), &mut bytes),
         };
         written.map(|()| bytes).expect("numbers and lists can be written")
     }
@@ -464,7 +492,7 @@ impl<M: Machine> Runner<M> {
     /// # Errors
     /// The bytes are not from [`Runner::save`]. Nothing has changed.
     pub fn restore(&mut self, unix_ms: u64, saved: &[u8]) -> Result<(), FormatError> {
-        SavedRunner(self.head, self.audit, self.tail) =
+        SavedRunner(self.head, self.audit, self.tail, self.lanes) =
             if saved.is_empty() { Default::default() } else { Format::Named.decode(saved)? };
         self.head.unix_ms = unix_ms;
         Ok(())

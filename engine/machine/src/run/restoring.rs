@@ -20,8 +20,19 @@ impl<M: Machine> Runner<M> {
             dating.last_change = head.revision;
         }
         head.history.forget_up_to(head.revision);
-        let (mut writes, changes, reply, dropped_timer, hash, hashes, dated_at) = Default::default();
+        let (mut writes, changes, reply, dropped_timer, hash, hashes, dated_at, place) = Default::default();
         head.forget_arrivals(&mut writes);
-        Effect { writes, changes, reply, dropped_timer, head, hash, hashes, dated_at, tail: Tail::Stays }
+        Effect {
+            writes,
+            changes,
+            reply,
+            dropped_timer,
+            head,
+            hash,
+            hashes,
+            dated_at,
+            tail: Tail::Stays,
+            place,
+        }
     }
 }

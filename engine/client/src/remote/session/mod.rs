@@ -215,9 +215,7 @@ impl Session {
                 return self.finish(id, Outcome::Refused, &[]);
             }
             let Some(after) = lane.admit(id, form) else { return };
-            let mut name = [0; 24];
-            name[..16].copy_from_slice(&self.id);
-            name[16..].copy_from_slice(&target.to_le_bytes());
+            let name = (u128::from_le_bytes(self.id), target);
             place = (form == Some(Form::Numbered)).then_some(Place { lane: name, number: id, after });
         }
         let OpenCall { request, id: own, is_under_way, .. } = call;
