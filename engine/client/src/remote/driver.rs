@@ -12,7 +12,7 @@ use machine::call::completion::Completer;
 use machine::format::Format;
 use mio::{Interest, Poll, Token, Waker};
 
-use super::session::{Connection, OUT_BYTES, Session};
+use super::session::{Connection, OUT_BYTES, SILENCE, Session};
 use super::socket::Socket;
 use super::wire::{Greeting, Packet, PacketKind, encode_bulk, next_packet};
 use super::{ConnectError, Connector};
@@ -21,8 +21,6 @@ use crate::link::lock;
 /// The time between two looks at calls that wait, and between two rounds through all nodes.
 const TICK: Duration = Duration::from_millis(50);
 const PING_EVERY: Duration = Duration::from_millis(250);
-/// A node that leaves a ping unanswered for this long is given up.
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 const WAKER: Token = Token(0);
 const SOCKET: Token = Token(1);
@@ -130,7 +128,7 @@ impl Driver {
             if self.inbox.is_over() {
                 return;
             }
-            std::thread::park_timeout(if is_final { SILENCE_MAX } else { TICK });
+            std::thread::park_timeout(if is_final { SILENCE } else { TICK });
         }
     }
 
@@ -194,9 +192,14 @@ impl Driver {
                 is_greeted |= self.handle_input(&mut socket.input)?;
                 is_readable = received.map_err(|error| if is_greeted { error } else { ungreeted(error) })?;
             }
-            if asked.is_some_and(|asked| now - asked >= SILENCE_MAX) {
-                let silent = io::Error::other("it does not answer");
-                return Err(if is_greeted { silent } else { ungreeted(silent) });
+            if let Some(silence) = asked.map(|asked| now - asked).filter(|silence| *silence >= SILENCE) {
+                let (silent, mut session) = (io::Error::other("it does not answer"), lock(&inbox.session));
+                if !is_greeted {
+                    return Err(ungreeted(silent));
+                } else if silence >= session.patience() {
+                    session.note_silence(self.connection);
+                    return Err(silent);
+                }
             }
         }
     }

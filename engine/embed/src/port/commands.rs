@@ -264,7 +264,7 @@ impl Asking {
             (PacketKind::Ping, _) => {
                 client.watches.handle_ping();
                 client.advised.clear();
-                Packet::bare(PacketKind::Ping, 0, self.abilities()).encode(&mut client.out);
+                self.show_life(client);
             }
             (PacketKind::Answer | PacketKind::Changes | PacketKind::Gap | PacketKind::Leader, _) => {
                 client.dismiss("ERR only nodes send this packet")
@@ -351,6 +351,11 @@ impl Asking {
         Format::Named.encode(&greeting, &mut body).expect("numbers and texts can be written");
         Packet { body: &body, ..Packet::bare(PacketKind::Greet, 0, self.abilities()) }
             .encode(&mut client.out);
+    }
+
+    /// Sends a client a sign of life.
+    pub(super) fn show_life(&self, client: &mut PortClient) {
+        Packet::bare(PacketKind::Ping, 0, self.abilities()).encode(&mut client.out);
     }
 
     /// What a client may send at the level that this node knows.

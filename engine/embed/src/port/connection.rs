@@ -108,6 +108,11 @@ impl PortClient {
             && self.unsent_bytes() < unsent_max
     }
 
+    /// Whether a ping of the client may wait unread behind its open calls, while it hears nothing.
+    pub(super) fn needs_sign_of_life(&self) -> bool {
+        self.is_greeted && self.has_input && self.calls.0 > 0 && !self.can_parse() && self.unsent_bytes() == 0
+    }
+
     pub(super) fn is_owed(&self) -> bool {
         self.operation.is_some() || self.calls.0 > 0 || self.unsent_bytes() > 0
     }

@@ -201,6 +201,10 @@ impl Front for Port {
         let (now, is_alone) = (self.asking.now, self.asking.directory.is_alone());
         self.close_where(actions, |client| client.is_overdue(now) || is_alone && client.is_greeted);
         self.wake_waiting();
+        for (slot, client) in self.clients.iter_mut().filter(|(_, client)| client.needs_sign_of_life()) {
+            self.asking.show_life(client);
+            self.touched.insert(*slot);
+        }
         self.asking.metrics().clients.set(self.clients.len() as u64);
         self.serve_watchers();
     }

@@ -32,6 +32,8 @@ use crate::link::{Doubt, Sending};
 
 /// The most calls, and bytes of them, that wait.
 const WAITING_MAX: (usize, usize) = (1 << 20, 256 << 20);
+/// The silence after which a node is given up, unless the session has more [patience](Session::patience).
+pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 /// No call is added to a longer buffer of unsent bytes.
 pub(super) const OUT_BYTES: usize = 256 << 10;
 
@@ -68,6 +70,8 @@ struct OpenCall {
     is_under_way: bool,
     /// An earlier sending may have been applied.
     is_in_doubt: bool,
+    /// The number of nodes that have fallen silent while they had it. It stays 0 for a small call.
+    silences: u32,
     caller: Completer<CallAnswer>,
 }
 
@@ -130,6 +134,22 @@ impl Session {
         !self.calls.is_empty()
     }
 
+    /// The time for which a node may leave a ping unanswered. It doubles with each node that has fallen
+    /// silent at the oldest call, since a large call may be what keeps every node silent.
+    pub(super) fn patience(&self) -> Duration {
+        let silences = self.calls.first_key_value().map_or(0, |(_, call)| call.silences);
+        SILENCE.saturating_mul(2_u32.saturating_pow(silences))
+    }
+
+    /// Notes that a connection is given up for its silence.
+    pub(super) fn note_silence(&mut self, connection: Connection) {
+        for call in self.calls.values_mut().filter(|call| call.bytes >= OUT_BYTES) {
+            if call.is_under_way && call.connection == Some(connection) {
+                call.silences = call.silences.saturating_add(1);
+            }
+        }
+    }
+
     pub(super) fn call(&mut self, now: Duration, request: Sending, caller: Completer<CallAnswer>) {
         let bytes = request.bytes.len();
         let is_full = self.calls.len() >= WAITING_MAX.0 || self.bytes + bytes > WAITING_MAX.1;
@@ -151,6 +171,7 @@ impl Session {
             connection: None,
             is_under_way: false,
             is_in_doubt: request.doubt.is_some(),
+            silences: 0,
             request,
             caller,
         };

@@ -206,3 +206,24 @@ fn a_write_that_has_waited_behind_others_outlives_its_connection() {
     session.handle_answer(TIMEOUT, (MAIN, second), Outcome::Done, &[]);
     assert_eq!(answer.wait().unwrap().0, Outcome::Done);
 }
+
+#[test]
+fn only_a_large_write_that_silences_each_node_gets_more_time_until_it_has_ended() {
+    for (bytes, factors) in [(0, [1_u32, 1, 1]), (OUT_BYTES, [1, 2, 4])] {
+        let (session, mut request) = (&mut session(), command());
+        request.bytes.resize(request.bytes.len() + bytes, 0);
+        let (id, _answer) = call(session, request);
+        for factor in factors {
+            // A connection that closes does not count.
+            sent(session, MAIN);
+            session.handle_loss(NOW, MAIN);
+            sent(session, MAIN);
+            assert_eq!(session.patience(), SILENCE * factor);
+            session.note_silence(MAIN);
+            session.handle_loss(NOW, MAIN);
+        }
+        sent(session, MAIN);
+        session.handle_answer(NOW, (MAIN, id), Outcome::Done, &[]);
+        assert_eq!(session.patience(), SILENCE);
+    }
+}
