@@ -1,6 +1,6 @@
 //! Bulk loads: batches, of which only a few are under way at a time.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
 
 use futures_util::future::{Either, join_all, select};
@@ -140,44 +140,100 @@ impl Load<'_> {
 
     /// Sends the batch in the making, and waits until at most `window` are under way.
     async fn send(&mut self, window: usize) -> Result<(), MapError> {
-        let (mut batch, mut sendings) = (std::mem::take(&mut self.batch), 1);
+        let mut batch = std::mem::take(&mut self.batch);
         if !batch.commit.changes.is_empty() {
             // Each replica would have to sort them otherwise.
             batch.commit.changes.sort_by(|(one, _), (other, _)| one.cmp(other));
             self.under_way.push_back((self.map.send_apart(&batch), batch));
             self.bytes = 0;
         }
-        while self.under_way.len() > window {
-            match (&mut self.under_way[0].0).await {
-                Ok(()) => {
-                    self.loaded +=
-                        self.under_way.pop_front().map_or(0, |(_, batch)| batch.commit.changes.len() as u64);
-                    sendings = 1;
-                }
-                // The later batches are repeated too, so that the last value of a key stays.
-                Err(MapError::Write(ProposeError::Unavailable | ProposeError::Overloaded))
-                    if sendings < SENDINGS_MAX =>
-                {
-                    self.await_later().await;
-                    self.map.ranges[0].1.group().tasks().back_off().await;
-                    self.under_way
-                        .iter_mut()
-                        .for_each(|(answer, batch)| *answer = self.map.send_apart(batch));
-                    sendings += 1;
-                }
-                Err(error) => {
-                    self.await_later().await;
-                    return Err(error);
-                }
+        while self.under_way.len() > window
+            && let Some((answer, _)) = self.under_way.front_mut()
+        {
+            let answer = answer.await;
+            let done = if answer.is_ok() { 1 } else { self.under_way.len() };
+            let items: usize =
+                self.under_way.range(..done).map(|(_, batch)| batch.commit.changes.len()).sum();
+            match answer {
+                Ok(()) => drop(self.under_way.pop_front()),
+                Err(error) => self.recover(error).await?,
             }
+            self.loaded += items as u64;
         }
         Ok(())
     }
 
-    /// Waits for the batches behind the first.
-    async fn await_later(&mut self) {
-        for (answer, _) in self.under_way.iter_mut().skip(1) {
-            let _counts_as_not_loaded = answer.await;
+    /// Stores all batches under way after the first has failed with `error`, if that may pass.
+    async fn recover(&mut self, mut error: MapError) -> Result<(), MapError> {
+        let (mut left, mut later_keys) = (Vec::new(), HashSet::new());
+        while let Some((answer, mut batch)) = self.under_way.pop_back() {
+            let is_stored = !self.under_way.is_empty() && answer.await.is_ok();
+            // A later batch may be stored already, and an older value must not follow it.
+            batch.commit.changes.retain(|(key, _)| !later_keys.contains(key));
+            later_keys.extend(batch.commit.changes.iter().map(|(key, _)| key.clone()));
+            left.extend((!is_stored && !batch.commit.changes.is_empty()).then_some(batch));
         }
+        for _ in 1..SENDINGS_MAX {
+            if !matches!(error, MapError::Write(ProposeError::Unavailable | ProposeError::Overloaded)) {
+                break;
+            }
+            self.map.ranges[0].1.group().tasks().back_off().await;
+            let answers = Vec::from_iter(left.iter().map(|batch| self.map.send_apart(batch)));
+            let answers = join_all(answers).await;
+            let mut has_failed = answers.iter().map(Result::is_err);
+            left.retain(|_| has_failed.next() == Some(true));
+            let Some(next) = answers.into_iter().find_map(Result::err) else { return Ok(()) };
+            error = next;
+        }
+        Err(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    use machine::call::completion::{Completion, completion};
+    use machine::call::{CallAnswer, Outcome};
+    use raft::GroupId;
+
+    use super::*;
+    use crate::link::feed::Subscription;
+    use crate::link::{Link, Sending};
+    use crate::map::MapMachine;
+    use crate::{Group, Test, wait};
+
+    /// Refuses the first write, and passes the others on to a group.
+    struct BusyOnce(Group, AtomicBool);
+
+    impl Link for BusyOnce {
+        fn call(&self, request: Sending) -> Completion<CallAnswer> {
+            let (caller, answer) = completion();
+            caller.complete(match self.1.swap(true, Relaxed) {
+                true => (Outcome::Done, self.0.propose_blocking(request.bytes).unwrap()),
+                false => (Outcome::Busy, Vec::new()),
+            });
+            answer
+        }
+
+        fn subscribe(&self, _: GroupId, prefix: &[u8]) -> Subscription {
+            self.0.subscribe(prefix)
+        }
+    }
+
+    #[test]
+    fn a_refused_batch_puts_no_older_value_behind_a_later_one() {
+        let test = Test::new(MapMachine);
+        let busy = Map::new(Group::new(GroupId(1), Arc::new(BusyOnce(test.group(), false.into()))));
+        let others = (0..BATCH_KEYS).map(|number| (number.to_string(), ""));
+        let items = [("key".to_owned(), "old")].into_iter().chain(others).chain([("key".to_owned(), "new")]);
+        assert_eq!(wait(busy.load(items)), Ok(BATCH_KEYS as u64 + 2));
+        let map = Map::new(test.group());
+        assert_eq!(map.page("".., 9999).wait().unwrap().len(), BATCH_KEYS + 1);
+        map.put("key", "last").wait().unwrap();
+        let mut watch = map.watch("key", 0);
+        let values = [(); 2].map(|()| wait(watch.recv()).unwrap().changes.remove(0).1);
+        assert_eq!(values, [Some("new".into()), Some("last".into())]);
     }
 }
