@@ -361,6 +361,11 @@ fn delays_do_not_move_the_time() {
 }
 
 #[test]
+fn a_key_outlives_its_last_millisecond() {
+    on_many_seeds(clock_scripts::a_key_outlives_its_last_millisecond);
+}
+
+#[test]
 fn a_lease_ends_on_time() {
     on_many_seeds(lease_times::a_lease_ends_on_time);
 }

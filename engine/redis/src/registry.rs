@@ -5,7 +5,7 @@
 
 use crate::commands::FILES;
 pub use crate::commands::{client::clients_ask, docs::help};
-use crate::entry::command::REDIS_8;
+use crate::entry::command::DIALECT_BITS;
 use crate::exec::operation::{Operation, Operations};
 use crate::front::table::{Row, Rows};
 use crate::spec::{Registry, Spec, Specs};
@@ -59,7 +59,7 @@ impl Rows for Registry {
 /// The command that has this number in logs.
 #[inline]
 pub fn by_number(number: u16) -> Option<&'static Row> {
-    let at = *NUMBERS.get(usize::from(number & !REDIS_8))?;
+    let at = *NUMBERS.get(usize::from(number & !DIALECT_BITS))?;
     (at != NO_COMMAND).then(|| &COMMANDS[usize::from(at)])
 }
 

@@ -93,7 +93,7 @@ fn testify(ledger: &Ledger, operations: &[Operation]) -> Witness {
 }
 
 /// The digests of the commands that a request may become: by itself, and as what a script or a transaction does in each dialect.
-fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 3] {
+fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 4] {
     let unused = unused_key(key, at);
     let keys = [key, &unused[..]];
     let command = match request {
@@ -112,7 +112,8 @@ fn digests(key: &[u8], request: &Request, at: usize) -> [u64; 3] {
     let (number, _) = row.work.expect("it is on keys");
     let batch =
         |dialect| codec::encode_batch(std::iter::once(Call::writing(dialect, 0, number, List::slice(&args))));
-    [command.to_vec(), batch(Dialect::Redis7), batch(Dialect::Redis8)].map(hash_of)
+    [command.to_vec(), batch(Dialect::Redis7), batch(Dialect::Redis8), batch(Dialect::Redis8Rounded)]
+        .map(hash_of)
 }
 
 /// What a machine's answer to a request means.

@@ -142,6 +142,26 @@ pub fn delays_do_not_move_the_time(mut random: Rng, trace: Trace) {
     script.end();
 }
 
+/// A key lives for all of its time, wherever in a millisecond it is written.
+pub fn a_key_outlives_its_last_millisecond(mut random: Rng, trace: Trace) {
+    const LIVES_MS: u64 = 60_000;
+    let mut script = Script::begin(random.fork(), trace, 3, |profile| {
+        profile.has_true_clocks = true;
+        (profile.links.delay_us, profile.links.jitter_us, profile.links.lost_per_mille) = (50, 0, 0);
+    });
+    script.put(0, "begun", "1 PX 1");
+    for number in 0..20 {
+        script.pass(random.u64(..1000));
+        let end_us = script.now_us() + LIVES_MS * 1000;
+        script.put(0, &format!("k{number}"), &format!("1 PX {LIVES_MS}"));
+        let told_ms = integer(&mut script, 0, &format!("PEXPIRETIME k{number}"));
+        let true_ms = WallClock::Off(0).read_us(end_us).div_ceil(1000);
+        script
+            .claim(told_ms.unsigned_abs() >= true_ms, &format!("a key ends at {told_ms}, before {true_ms}"));
+    }
+    script.end();
+}
+
 /// A node starts and reaches only a node whose clock is days behind. What it writes meanwhile does not end
 /// when the third node is back.
 pub fn a_bare_quorum_has_a_clock_that_is_days_behind(random: Rng, trace: Trace) {

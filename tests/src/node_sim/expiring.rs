@@ -13,6 +13,9 @@ const OFF_MS_MAX: i64 = 200;
 /// what they drift between two comparisons.
 const WRONG_CLOCKS_US: u64 = 2_000_000;
 
+/// How early a key may end while older nodes keep the cluster below level 5.
+const UNROUNDED_US: u64 = 1000;
+
 /// What a machine's wall clock shows.
 #[derive(Clone, Copy, Debug)]
 pub enum WallClock {
@@ -77,9 +80,10 @@ impl Expiring {
     /// off by `slack_us`.
     pub fn must_be_there(&self, (asked_us, read_us): (u64, u64), slack_us: u64) -> Option<bool> {
         let (written_us, Some(answered_us)) = self.written_us else { return None };
-        // A deadline counts from the whole millisecond in which its write has arrived.
-        let earliest_end_us = (written_us / 1000 + self.lives_ms) * 1000;
-        if asked_us > answered_us + self.lives_ms * 1000 + slack_us {
+        // A time to live counts from the end of the millisecond in which its write has arrived.
+        let earliest_end_us = written_us + self.lives_ms * 1000;
+        let latest_end_us = (answered_us / 1000 + 1 + self.lives_ms) * 1000;
+        if asked_us > latest_end_us + slack_us {
             Some(false)
         } else {
             (asked_us > answered_us && read_us + slack_us < earliest_end_us).then_some(true)
@@ -107,7 +111,11 @@ impl World {
         let Some(expiring) = self.clients.expiring.iter().find(|expiring| expiring.key == key) else {
             return;
         };
-        let slack_us = if self.profile.has_true_clocks { 0 } else { WRONG_CLOCKS_US };
+        let slack_us = match self.profile {
+            Profile { has_true_clocks: false, .. } => WRONG_CLOCKS_US,
+            Profile { older: 0, .. } => 0,
+            _ => UNROUNDED_US,
+        };
         // What a clock that jumps makes of the time since the last look is anybody's guess.
         let is_wrong = self.profile.faults.clock == 0
             && expiring.must_be_there((asked_us, self.now_us), slack_us) == Some(!is_there);

@@ -267,7 +267,7 @@ fn adapted(mut words: Vec<&[u8]>, dialect: Dialect) -> Vec<&[u8]> {
 fn option_words(words: &[&[u8]], dialect: Dialect) -> Option<usize> {
     match &words.first()?.to_ascii_lowercase()[..] {
         b"nomkstream" => Some(1),
-        b"delref" | b"acked" if dialect == Dialect::Redis8 => Some(1),
+        b"delref" | b"acked" if dialect != Dialect::Redis7 => Some(1),
         b"maxlen" | b"minid" => Some(2 + usize::from(matches!(words.get(1), Some(&(b"=" | b"~"))))),
         _ => None,
     }

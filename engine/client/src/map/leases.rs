@@ -98,16 +98,16 @@ impl Map {
     }
 }
 
-/// The part of a lease's time on which its holder counts. The rest covers clocks that differ in speed, and
-/// the group's count in whole milliseconds.
+/// The part of a lease's time on which its holder counts. The rest covers clocks that differ in speed.
 fn sure_part(time: Duration) -> Duration {
-    time - time / 100 - Duration::from_millis(1)
+    time - time / 100
 }
 
 /// Grants a lease with some keys. That happens in the background, so that a caller which gives up leaves no lease behind.
 pub(super) fn grant(handle: Handle<MapMachine>, time: Duration, changes: Vec<Pair>) -> Answer<Lease> {
     let (tasks, time) = (handle.group().tasks(), time.clamp(TIME_MIN, TIME_MAX));
-    let millis = u64::try_from(time.as_nanos().div_ceil(1_000_000)).expect("it is clamped");
+    // The group counts from a time that is rounded down, so the lease gets one more millisecond.
+    let millis = u64::try_from(time.as_nanos().div_ceil(1_000_000) + 1).expect("it is clamped");
     let time = sure_part(time);
     let ((caller, lease), (renewals, dropped)) = (completion(), completion());
     tasks.clone().spawn(async move {

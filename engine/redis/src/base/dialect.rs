@@ -1,4 +1,4 @@
-//! The two dialects of Redis's commands, and the versions that a cluster reports.
+//! The dialects of Redis's commands, and the versions that a cluster reports.
 
 use std::fmt::{self, Display};
 
@@ -10,22 +10,35 @@ use net::level::Level;
 pub enum Dialect {
     /// Redis 7.0: below feature level 3, and in all entries of release 0.2.
     Redis7,
-    /// Redis 8.
+    /// Redis 8, with a time to live that counts from the start of its command's millisecond.
     #[default]
     Redis8,
+    /// Redis 8, with a time to live that counts from the end of that millisecond: from feature level 5 on.
+    Redis8Rounded,
 }
 
 impl Dialect {
     /// The dialect of a cluster at a level.
     #[inline]
     pub fn at(level: Level) -> Dialect {
-        if level >= Level(3) { Dialect::Redis8 } else { Dialect::Redis7 }
+        match level {
+            Level(..3) => Dialect::Redis7,
+            Level(3..5) => Dialect::Redis8,
+            Level(5..) => Dialect::Redis8Rounded,
+        }
     }
 
     /// The highest level of a cluster that speaks it.
     #[inline]
     pub(crate) fn last_level(self) -> Level {
         if self.is_8() { Level::NEWEST } else { Level(2) }
+    }
+
+    /// The distance from a call's time to the start of a time to live. That time is rounded down, so a key
+    /// that counted from it would end up to a millisecond early.
+    #[inline]
+    pub(crate) fn rounding_ms(self) -> u8 {
+        u8::from(self == Dialect::Redis8Rounded && !runtime::mutant!("expiry.counts_from_rounded_time"))
     }
 
     /// This dialect, at a place where the older one leaves another state. The [mutant](runtime::mutant) of
@@ -37,7 +50,7 @@ impl Dialect {
 
     #[inline]
     pub(crate) fn is_8(self) -> bool {
-        self == Dialect::Redis8
+        self != Dialect::Redis7
     }
 }
 

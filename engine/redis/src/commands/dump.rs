@@ -112,6 +112,7 @@ impl RestoreOptions {
 fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
     let (args, now_ms, at @ (db, key)) = (job.args, job.now_ms(), job.key_in(1)?);
     let (options, dialect) = (RestoreOptions::parse(Options(&args[4..]))?, job.dialect());
+    let ttl_start_ms = job.ttl_start_ms();
     let (keys, out) = job.write()?;
     if !options.replaces && !options.adds_groups && keys.exists(db, key) {
         return Err("BUSYKEY Target key name already exists.".into());
@@ -120,7 +121,7 @@ fn restore(job: &mut Job<'_>) -> Result<(), Stop> {
     let start = match ttl {
         0 => 0,
         _ if options.is_absolute => keys.ahead_ms(),
-        _ => now_ms,
+        _ => ttl_start_ms,
     };
     let deadline = NonZeroU64::new(start.saturating_add(ttl).min(i64::MAX.cast_unsigned()));
     let value = Checked::new(Payload::open_in(dialect, args[3])?, dialect, keys.limits())?;

@@ -97,21 +97,22 @@ impl Unit {
         matches!(self, Unit::Seconds | Unit::Milliseconds)
     }
 
-    /// The milliseconds that a client is told of a deadline: from now on, or since 1970.
-    pub(super) fn shown_ms(self, keys: &dyn Keyspace, at: NonZeroU64, now_ms: u64) -> u64 {
-        if self.is_relative() { at.get().saturating_sub(now_ms) } else { keys.to_wall_ms(at.get()) }
+    /// The milliseconds that a client is told of a deadline: from `start_ms` on, or since 1970.
+    pub(super) fn shown_ms(self, keys: &dyn Keyspace, at: NonZeroU64, start_ms: u64) -> u64 {
+        if self.is_relative() { at.get().saturating_sub(start_ms) } else { keys.to_wall_ms(at.get()) }
     }
 
     /// The time that a number asks for.
-    pub(super) fn time(self, number: &[u8], name: &str) -> Result<AskedTime, Stop> {
+    pub(super) fn time(self, number: &[u8], job: &Job<'_>) -> Result<AskedTime, Stop> {
         let number = parse_integer(number).ok_or(NOT_AN_INTEGER)?;
-        let ms = number.checked_mul(self.ms().into()).ok_or_else(|| invalid(name))?;
-        Ok(AskedTime { ms, is_relative: self.is_relative() })
+        let ms = number.checked_mul(self.ms().into()).ok_or_else(|| invalid(job.name))?;
+        let rounding_ms = if self.is_relative() && ms > 0 { job.dialect().rounding_ms() } else { 0 };
+        Ok(AskedTime { ms: ms.saturating_add(rounding_ms.into()), is_relative: self.is_relative() })
     }
 
-    /// The same where it must lie ahead, or at least after 1970.
-    pub(crate) fn positive(self, number: &[u8], name: &str) -> Result<AskedTime, Stop> {
-        self.time(number, name).and_then(|time| if time.ms > 0 { Ok(time) } else { Err(invalid(name)) })
+    /// The time that a number asks for, where it must lie ahead, or at least after 1970.
+    pub(crate) fn positive(self, number: &[u8], job: &Job<'_>) -> Result<AskedTime, Stop> {
+        self.time(number, job).and_then(|time| if time.ms > 0 { Ok(time) } else { Err(invalid(job.name)) })
     }
 }
 
@@ -180,7 +181,7 @@ impl Conditions {
 fn expire(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
     let (db, key, name) = (job.db, job.key(1)?, job.name);
     let conditions = Conditions::parse(&job.args[3..])?;
-    let asked = unit.time(job.args[2], name)?;
+    let asked = unit.time(job.args[2], job)?;
     let (keys, out) = job.write()?;
     let at = asked.in_group(keys, name)?;
     let is_set = keys.expires(db, key).is_some_and(|before| conditions.hold(before, at));
@@ -203,14 +204,14 @@ fn persist(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn tell(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (db, key, now_ms) = (job.db, job.key(1)?, job.now_ms());
+    let (db, key, start_ms) = (job.db, job.key(1)?, job.ttl_start_ms());
     let (keys, out) = job.read()?;
     let answer = match keys.expires(db, key) {
         None => -2,
         Some(None) => -1,
         Some(Some(at)) => {
-            let time =
-                unit.shown_ms(keys, at, now_ms).saturating_add((unit.ms() / 2).into()) / u64::from(unit.ms());
+            let time = unit.shown_ms(keys, at, start_ms).saturating_add((unit.ms() / 2).into())
+                / u64::from(unit.ms());
             i64::try_from(time).unwrap_or(i64::MAX)
         }
     };

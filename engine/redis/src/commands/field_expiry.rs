@@ -124,8 +124,8 @@ impl Change<NonZeroU64> {
     }
 }
 
-fn asked_time(unit: Unit, arg: &[u8], name: &str) -> Result<AskedTime, Stop> {
-    if integer(arg)? < 0 { Err("ERR invalid expire time, must be >= 0".into()) } else { unit.time(arg, name) }
+fn asked_time(unit: Unit, arg: &[u8], job: &Job<'_>) -> Result<AskedTime, Stop> {
+    if integer(arg)? < 0 { Err("ERR invalid expire time, must be >= 0".into()) } else { unit.time(arg, job) }
 }
 
 fn deadline(asked: AskedTime, keys: &dyn Keyspace, name: &str) -> Result<NonZeroU64, Stop> {
@@ -165,7 +165,7 @@ fn take_fields<'j>(
 }
 
 fn expire(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (name, asked) = (job.name, asked_time(unit, job.args[2], job.name)?);
+    let (name, asked) = (job.name, asked_time(unit, job.args[2], job)?);
     let (mut options, mut fields, mut flags) = (Options(&job.args[3..]), Words::default(), Vec::new());
     while !options.is_empty() {
         if let Some(flag) = ["NX", "XX", "GT", "LT"].into_iter().find(|flag| options.flag(flag)) {
@@ -223,13 +223,13 @@ fn persist(job: &mut Job<'_>) -> Result<(), Stop> {
 }
 
 fn tell(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
-    let (fields, now_ms, room) = (only_fields(job)?, job.now_ms(), job.room);
+    let (fields, start_ms, room) = (only_fields(job)?, job.ttl_start_ms(), job.room);
     let (hash, keys, out) = job.view::<Hash>()?;
     reply::array_header(out, fields.len());
     room.each(out, fields, |out, field| match hash.get(keys, field).map(|_| hash.deadline(keys, field)) {
         None => reply::integer(out, NO_FIELD),
         Some(None) => reply::integer(out, NO_DEADLINE),
-        Some(Some(at)) => number(out, Some(unit.shown_ms(keys, at, now_ms).div_ceil(unit.ms().into()))),
+        Some(Some(at)) => number(out, Some(unit.shown_ms(keys, at, start_ms).div_ceil(unit.ms().into()))),
     })
 }
 
@@ -258,7 +258,7 @@ impl<'j> Extended<'j> {
                 return Err(only_one(&format!("EX, PX, EXAT, PXAT or {timeless}")));
             } else if let Some(unit) = unit {
                 let time = options.0.split_off(..2).ok_or("ERR missing expire time")?[1];
-                asked.change = Some(Change::At(asked_time(unit, time, job.name)?));
+                asked.change = Some(Change::At(asked_time(unit, time, job)?));
             } else if options.flag(timeless) {
                 asked.change = Some(its_change);
             } else if sets && (options.flag("FXX") || options.flag("FNX")) {

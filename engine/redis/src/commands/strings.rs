@@ -213,7 +213,7 @@ impl<'a> Options<'a> {
         if self.is_repeated || self.comparison.is_some() {
             job.needs(3)?;
         }
-        self.expiry.flatten().map(|(unit, number)| unit.positive(number, job.name)).transpose()
+        self.expiry.flatten().map(|(unit, number)| unit.positive(number, job)).transpose()
     }
 
     fn expires(&self, asked: Option<AskedTime>, keys: &dyn Keyspace, name: &str) -> Result<Expires, Stop> {
@@ -273,7 +273,7 @@ fn gets(args: &[&[u8]]) -> bool {
 
 fn set_ex(job: &mut Job<'_>, unit: Unit) -> Result<(), Stop> {
     let (key, value) = (job.key(1)?, job.string(3)?);
-    let asked = unit.positive(job.args[2], job.name)?;
+    let asked = unit.positive(job.args[2], job)?;
     let (db, name) = (job.db, job.name);
     let (keys, out) = job.write()?;
     let at = asked.in_group(keys, name)?;

@@ -104,8 +104,10 @@ pub enum Command<'a> {
     Unwatch { token: u64 },
 }
 
-/// The bit of a call's number that names its dialect.
-pub(crate) const REDIS_8: u16 = 1 << 15;
+/// The bits of a call's number that name its dialect. [`Dialect::Redis8Rounded`] has both.
+pub(crate) const DIALECT_BITS: u16 = 0b11 << 14;
+/// The one of these that [`Dialect::Redis8`] has.
+const REDIS_8: u16 = 1 << 15;
 
 /// A command by its number in the [table](crate::table).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,7 +118,7 @@ pub struct Call<'a> {
     pub writes: bool,
     /// The database.
     pub db: u8,
-    /// Which command. The highest bit is set in the [dialect](Call::dialect) of Redis 8, and lookups ignore it.
+    /// Which command. The two highest bits name the [dialect](Call::dialect), and lookups ignore them.
     pub number: u16,
     /// The arguments behind its name.
     pub args: List<'a>,
@@ -125,19 +127,22 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     /// A call that may write, before it has its time.
     pub fn writing(dialect: Dialect, db: u8, number: u16, args: List<'a>) -> Call<'a> {
-        Call {
-            time_ms: 0,
-            writes: true,
-            db,
-            number: if dialect.is_8() { number | REDIS_8 } else { number },
-            args,
-        }
+        let bits = match dialect {
+            Dialect::Redis7 => 0,
+            Dialect::Redis8 => REDIS_8,
+            Dialect::Redis8Rounded => DIALECT_BITS,
+        };
+        Call { time_ms: 0, writes: true, db, number: number | bits, args }
     }
 
     /// The release of Redis that it follows.
     #[inline]
     pub fn dialect(&self) -> Dialect {
-        if self.number & REDIS_8 == 0 { Dialect::Redis7 } else { Dialect::Redis8 }
+        match self.number {
+            ..REDIS_8 => Dialect::Redis7,
+            REDIS_8..DIALECT_BITS => Dialect::Redis8,
+            DIALECT_BITS.. => Dialect::Redis8Rounded,
+        }
     }
 
     /// Its key and its first field or member, if it looks that up in a hash or a set.

@@ -79,6 +79,11 @@ impl<'j> Job<'j> {
         })
     }
 
+    /// The time from which a time to live counts.
+    pub(crate) fn ttl_start_ms(&self) -> u64 {
+        self.now_ms().saturating_add(self.dialect().rounding_ms().into())
+    }
+
     /// The release of Redis that the command follows.
     pub(crate) fn dialect(&self) -> Dialect {
         self.room.dialect

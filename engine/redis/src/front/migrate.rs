@@ -78,7 +78,7 @@ fn places(args: &[&[u8]]) -> Places {
 
 /// Answers name, time to live and payload of each key that exists.
 pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
-    let (args, db, now_ms, room) = (job.args, job.db, job.now_ms(), job.room);
+    let (args, db, start_ms, room) = (job.args, job.db, job.ttl_start_ms(), job.room);
     let names: Vec<&[u8]> = Choices::parse(args)?.keys.map(|at| job.key(at)).collect::<Result<_, _>>()?;
     let (_target_db, _timeout) = (job.integer(4)?, job.integer(5)?);
     let (keys, out) = job.read()?;
@@ -88,7 +88,7 @@ pub(crate) fn work(job: &mut Job<'_>) -> Result<(), Stop> {
     let found: Vec<_> = names.iter().filter_map(|name| Some((name, keys.value(db, name)?))).collect();
     reply::array_header(out, 3 * found.len());
     found.into_iter().try_for_each(|(name, value)| {
-        let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(now_ms).max(1)).to_string();
+        let ttl = value.expires.map_or(0, |at| at.get().saturating_sub(start_ms).max(1)).to_string();
         for word in [name, ttl.as_bytes(), &stored::encode(value, keys)?.payload()[..]] {
             long_bulk(out, word);
         }

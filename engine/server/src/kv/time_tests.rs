@@ -38,7 +38,7 @@ fn no_reply_shows_that_the_group_s_time_is_ahead() {
     let start = dumped.iter().position(|byte| *byte == b'\n').unwrap() + 1;
     let payload = &dumped[start..dumped.len() - 2];
     assert_eq!(shifted.run(&[b"RESTORE", b"t", b"1700000005000", payload, b"ABSTTL"]), b"+OK\r\n");
-    assert_eq!(shifted.line("PTTL t"), ":5000\r\n");
+    assert_eq!(shifted.line("PTTL t"), ":4999\r\n");
     assert_eq!(shifted.line("XPENDING t g - + 9"), plain.line("XPENDING s g - + 9"));
     shifted.view.now += Duration::from_secs(2);
     assert_eq!(shifted.line("EXISTS a b"), ":1\r\n");
@@ -58,6 +58,38 @@ fn a_checkpoint_keeps_the_distance_and_tools_read_deadlines_of_the_wall_clock() 
         restored.groups[0].restore_entry(key, value).unwrap();
         deadlines.extend(keys.read(key, value).unwrap().and_then(|saved| saved.expires).map(u64::from));
     }
-    assert_eq!(deadlines, [WALL_MS + 600_000]);
+    assert_eq!(deadlines, [WALL_MS + 600_001]);
     assert_eq!(restored.line("EXPIRETIME a"), ":1700000600\r\n");
+}
+
+#[test]
+fn every_time_to_live_outlasts_the_millisecond_in_which_it_may_have_begun() {
+    let ways = [
+        "SET k 1 PX 1000",
+        "SETEX k 1 1",
+        "MSETEX 1 k 1 EX 1",
+        "SET k 1; EXPIRE k 1",
+        "SET k 1; GETEX k PX 1000",
+        "MULTI; SET k 1; PEXPIRE k 1000; EXEC",
+        "EVAL return(redis.call('psetex','k',1000,1)) 1 k",
+        "HSETEX k PX 1000 FIELDS 1 f 1",
+        "HSET k f 1; HEXPIRE k 1 FIELDS 1 f",
+        "HSET k f 1; HGETEX k EX 1 FIELDS 1 f",
+    ];
+    // Entries of level 4 keep their effect.
+    for (way, (level, last_ms)) in ways.into_iter().flat_map(|way| [(way, (5, 1000)), (way, (4, 999))]) {
+        let mut cluster = ahead(0).at_level(level);
+        for line in way.split(';') {
+            assert!(!cluster.line(line).starts_with('-'), "{line}");
+        }
+        let (length, left) = match way.starts_with('H') {
+            true => ("HLEN k", "HPTTL k FIELDS 1 f"),
+            false => ("EXISTS k", "PTTL k"),
+        };
+        assert!(cluster.line(left).ends_with(":1000\r\n"), "{way} at level {level}");
+        cluster.view.now += Duration::from_millis(last_ms);
+        assert_eq!(cluster.line(length), ":1\r\n", "{way} at level {level}");
+        cluster.view.now += Duration::from_millis(1);
+        assert_eq!(cluster.line(length), ":0\r\n", "{way} at level {level}");
+    }
 }

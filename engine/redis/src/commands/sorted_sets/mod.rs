@@ -311,7 +311,7 @@ fn scan(job: &mut Job<'_>) -> Result<(), Stop> {
     let scan = Scan::parse(job, Some("NOSCORES"))?;
     let write: fn(&mut Vec<u8>, f64) = match job.dialect().probed("scanned_score") {
         Dialect::Redis7 => |out, score| reply::double(out, score, Proto::Resp2),
-        Dialect::Redis8 => |out, score| reply::bulk(out, &shortest(score)),
+        _ => |out, score| reply::bulk(out, &shortest(score)),
     };
     let (set, keys, out) = job.view::<SortedSet>()?;
     scan.answer(set.scan(keys, scan.cursor, scan.count), Some(write), out);

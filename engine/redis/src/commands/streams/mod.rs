@@ -122,7 +122,7 @@ fn seen_consumer(
 ) -> Consumer {
     let seen_ms = keys.now_ms();
     let activity = |before: Option<Activity>| match dialect.probed("active_time") {
-        Dialect::Redis8 if !gets => {
+        dialect if dialect.is_8() && !gets => {
             Activity { seen_ms, active_ms: before.and_then(|before| before.active_ms) }
         }
         _ => Activity::at(seen_ms),

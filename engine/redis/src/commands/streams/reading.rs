@@ -48,8 +48,8 @@ const ONLY_IN_GROUPS: &str =
 fn unbalanced(dialect: Dialect, has_group: bool) -> Stop {
     let (name, ids) = match dialect {
         Dialect::Redis7 => ("XREAD", "ID or '$'"),
-        Dialect::Redis8 if has_group => ("'xreadgroup'", "ID or '>'"),
-        Dialect::Redis8 => ("'xread'", "ID, '+', or '$'"),
+        _ if has_group => ("'xreadgroup'", "ID or '>'"),
+        _ => ("'xread'", "ID, '+', or '$'"),
     };
     format!("ERR Unbalanced {name} list of streams: for each stream key an {ids} must be specified.").into()
 }

@@ -203,7 +203,7 @@ impl<'a> Checked<'a> {
         let memory_bytes = usize::try_from(limits.memory_bytes).unwrap_or(usize::MAX);
         let (bytes_max, string_bytes_max) = match dialect.probed("restored_bytes") {
             Dialect::Redis7 => (RESTORED_BYTES_MAX, PACKED_BYTES_MAX),
-            Dialect::Redis8 => (memory_bytes, STRING_BYTES_MAX.min(memory_bytes)),
+            _ => (memory_bytes, STRING_BYTES_MAX.min(memory_bytes)),
         };
         payload.value_within(string_bytes_max, &mut |element| {
             runtime::pulse::work(2);

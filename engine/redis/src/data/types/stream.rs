@@ -207,7 +207,7 @@ impl Ends {
     pub(crate) fn read_with(&self, group: &ConsumerGroup, id: StreamId) -> Option<u64> {
         let counts_on = match self.dialect.probed("read_count") {
             Dialect::Redis7 => !self.has_gap_from(id),
-            Dialect::Redis8 => group.last_id >= self.first && !self.has_gap_from(group.last_id),
+            _ => group.last_id >= self.first && !self.has_gap_from(group.last_id),
         };
         let read = group.entries_read.filter(|_| counts_on);
         read.map(|read| read.saturating_add(1)).or_else(|| self.added_up_to(id))

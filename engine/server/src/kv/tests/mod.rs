@@ -233,11 +233,16 @@ fn keys_are_gone_when_their_time_has_come() {
             ("DBSIZE", ":3"),
         ],
     );
-    at(&mut cluster, 499, &[("GET c", "$1\r\n3"), ("SET c 4 KEEPTTL", "+OK"), ("PERSIST b", ":1")]);
-    at(&mut cluster, 500, &[("GET c", "$-1"), ("SETNX c 5", ":1"), ("TTL c", ":-1"), ("DBSIZE", ":3")]);
+    // The commands may have run at the very end of their millisecond, so the keys outlive their last one.
+    at(
+        &mut cluster,
+        500,
+        &[("PTTL c", ":0"), ("GET c", "$1\r\n3"), ("SET c 4 KEEPTTL", "+OK"), ("PERSIST b", ":1")],
+    );
+    at(&mut cluster, 501, &[("GET c", "$-1"), ("SETNX c 5", ":1"), ("TTL c", ":-1"), ("DBSIZE", ":3")]);
     at(&mut cluster, 999, &[("PTTL a", ":1"), ("GETEX a PX 5", "$1\r\n2")]);
-    at(&mut cluster, 1003, &[("GET a", "$1\r\n2")]);
-    at(&mut cluster, 1004, &[("EXISTS a b c", ":2"), ("DBSIZE", ":2"), ("KEYS a", "*0")]);
+    at(&mut cluster, 1004, &[("GET a", "$1\r\n2")]);
+    at(&mut cluster, 1005, &[("EXISTS a b c", ":2"), ("DBSIZE", ":2"), ("KEYS a", "*0")]);
     // A new leader whose clock is behind does not revive expired keys.
     at(&mut cluster, 900, &[("GET a", "$-1"), ("SET a 1 PX 10", "+OK"), ("PTTL a", ":10")]);
 }
@@ -633,7 +638,7 @@ fn a_transaction_does_nothing_if_a_watched_key_has_changed() {
     for line in ["SET there 1 PX 500", "WATCH there", "MULTI", "PING"] {
         assert!(cluster.line(line).starts_with('+'));
     }
-    cluster.view.now += Duration::from_millis(500);
+    cluster.view.now += Duration::from_millis(501);
     assert_eq!(cluster.line("EXEC"), "*-1\r\n", "it has expired");
     assert_eq!(cluster.line("WATCH there"), "+OK\r\n");
     assert_eq!(cluster.line("MULTI"), "+OK\r\n");
