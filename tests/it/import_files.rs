@@ -179,3 +179,25 @@ fn the_check_refuses_the_libraries_and_commands_that_the_cluster_would() {
         assert_answers(&cluster, &[("KEYS *", "a"), ("GET a", "2"), ("FCALL one 0", "1")]);
     }
 }
+
+#[test]
+fn no_older_version_stays_in_the_place_of_a_library_that_is_left_out() {
+    let cluster = one_node(2);
+    let skip = |lines: &[&[&[u8]]]| import(&cluster, &commands(lines), &["--skip-unsupported"]);
+    let load: &[&[u8]] =
+        &[b"FUNCTION", b"LOAD", b"#!lua name=l\nredis.register_function('f', function() end)"];
+    let unreadable = sealed(b"\xf6\x01l\x03LUA\0\x01x\x0a\0");
+    for newer in [
+        &[&b"FUNCTION"[..], b"LOAD", b"REPLACE", b"#!lua name=l\nreturn +"][..],
+        &[b"FUNCTION", b"LOAD", b"REPLACE", b"#!other name=l\n"],
+        &[b"FUNCTION", b"RESTORE", &unreadable, b"FLUSH"],
+    ] {
+        refused(&skip(&[load, newer]), 0, &["left out"]);
+        assert_answers(&cluster, &[("FUNCTION LIST", "")]);
+        // Now the older version is from an earlier import.
+        succeeded(&skip(&[load]));
+        refused(&skip(&[newer]), 0, &["left out"]);
+        assert_answers(&cluster, &[("FUNCTION LIST", "")]);
+    }
+    refused(&skip(&[load, &[b"FUNCTION", b"RESTORE", &unreadable, b"REPLACE"]]), 1, &["unknown libraries"]);
+}

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::RegistryKey;
 
-use super::libraries::{Libraries, Library, check_size, split_header};
+use super::libraries::{Libraries, Library, check_size, header, split_header};
 use super::machine::{Machine, Role};
 use super::registration::Registered;
 use super::{Budget, Host, Run, values};
@@ -37,6 +37,11 @@ impl TrialLibraries {
             all.add(Rc::clone(library))?;
         }
         all.encode().map(|_| self.loaded = all)
+    }
+
+    /// The name in a library's first line, which even a library that does not load may have.
+    pub fn name_in(code: &[u8]) -> Option<Vec<u8>> {
+        header(code).ok().map(|header| header.name)
     }
 
     /// Removes a library, and returns whether there was one of that name.

@@ -137,6 +137,22 @@ pub(super) fn checked_name(name: &[u8]) -> Result<&[u8], &'static str> {
 
 /// The name in a library's first line, and the Lua behind it. The line's end stays, so that lines keep their numbers.
 pub(crate) fn split_header(code: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
+    let Header { engine, name, len } = header(code)?;
+    if !engine.eq_ignore_ascii_case(b"lua") {
+        return Err(format!("ERR Engine '{}' not found", String::from_utf8_lossy(&engine)));
+    }
+    Ok((name, &code[len..]))
+}
+
+/// The first line of a library.
+pub(super) struct Header {
+    engine: Vec<u8>,
+    pub(super) name: Vec<u8>,
+    /// The line's length without its end.
+    len: usize,
+}
+
+pub(super) fn header(code: &[u8]) -> Result<Header, String> {
     const INVALID: &str = "ERR Invalid library metadata";
     code.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
     let end = memchr::memchr(b'\n', code).ok_or(INVALID)?;
@@ -157,8 +173,5 @@ pub(crate) fn split_header(code: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     }
     let name =
         checked_name(name.ok_or("ERR Library name was not given")?).map_err(|rule| format!("ERR {rule}"))?;
-    match &words[0][2..] {
-        engine if engine.eq_ignore_ascii_case(b"lua") => Ok((name.to_vec(), &code[end..])),
-        engine => Err(format!("ERR Engine '{}' not found", String::from_utf8_lossy(engine))),
-    }
+    Ok(Header { engine: words[0][2..].to_vec(), name: name.to_vec(), len: end })
 }
