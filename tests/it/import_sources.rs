@@ -204,6 +204,14 @@ fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
     refused(&shell(&saved(&redis), &format!("{import} dump.rdb")), 1, &["has evicted keys"]);
     lines(target, "CONFIG SET maxmemory 0; FLUSHALL");
 
+    let Some(replica) = Redis::start() else { return };
+    let copy = &mut connect(replica.address());
+    lines(copy, &format!("REPLICAOF 127.0.0.1 {}", redis.address().port()));
+    assert!(poll::until(Instant::now() + PATIENCE, || copy.line("EXISTS k9").ok() == Some(Value::Integer(1))));
+    let mut keys = 1..;
+    let delete = &mut || drop(lines(source, &format!("DEL k{}", keys.next().unwrap_or_default())));
+    end_following(&replica, delete, 1, "still loses keys");
+
     lines(source, &format!("REPLICAOF 127.0.0.1 {}", testkit::process::free_ports(1)));
     refused(&scan(&redis), 1, &["without a link to its primary"]);
 }

@@ -61,14 +61,11 @@ impl Evictions {
     }
 }
 
-/// How much of the data a check has found in the cluster. The greatest of several counts.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// How much of the data a check has found in the cluster.
 pub(super) enum Share {
     All,
     /// The source is a node of a Redis Cluster.
     SomeSlots,
-    /// The check has printed a warning.
-    Unsure,
 }
 
 /// Fails for a replica that is cut off from its primary. It names the slots of a node of a Redis Cluster.

@@ -41,7 +41,7 @@ pub(super) fn run(
     let outcome = target.finish(outcome).map_err(|failure| evictions.explain(failure)).and_then(|()| {
         let writers = writers.expect("following ends well only after the signal");
         evictions.check()?;
-        Ok(check_source(server)?.max(writers.check(server)?))
+        check_source(server).and_then(|share| writers.check(server).map(|()| share))
     });
     // Other imports into the cluster may still need their deadlines held.
     if outcome.as_ref().is_err_and(|failure| failure.exit == Exit::Timeout || into_existing) {
@@ -58,7 +58,6 @@ pub(super) fn run(
         match outcome.and_then(|share| released.map(|()| share))? {
             Share::All => "the cluster has all changes, and clients can switch to it",
             Share::SomeSlots => "the cluster has all changes of those slots",
-            Share::Unsure => "all changes up to the signal are applied",
         }
     );
     Ok(())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use super::completeness::Share;
 use crate::cluster::status::Status;
 use crate::link::{Server, bulk, info_field};
 use tool::terminal::exit::Failure;
@@ -39,7 +38,7 @@ impl Writers {
     }
 
     /// Fails if clients have written to the source since, or do so in the next moment, or if that is unknown.
-    pub(super) fn check(self, server: &Server) -> Result<Share, Failure> {
+    pub(super) fn check(self, server: &Server) -> Result<(), Failure> {
         let unknown = |why: &dyn std::fmt::Display| {
             Failure::failed(format!(
                 "the keys are copied, but {server} does not show whether it was written to ({why}): the copy \
@@ -53,12 +52,9 @@ impl Writers {
             return Err(unknown(&"a node has come or gone"));
         }
         match before.values().zip(after.values()).map(|(before, after)| judge(before, after)).max() {
-            Some(Verdict::Unchanged) => Ok(Share::All),
+            Some(Verdict::Unchanged) => Ok(()),
             Some(Verdict::Removals) => {
-                eprintln!(
-                    "ringraft: warning: {server} still loses keys: they expire, or a client deletes them"
-                );
-                Ok(Share::Unsure)
+                Err(unknown(&"it still loses keys, and only its primary can tell expiry from deletion"))
             }
             Some(Verdict::Written) => Err(Failure::failed(format!(
                 "{server} is still written to, and the cluster lacks those writes: stop all writers, empty the \
