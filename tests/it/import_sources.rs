@@ -1,14 +1,17 @@
 //! `ringraft import` from Redis 8 and Valkey 9, from packed files and without PSYNC, and the keys that cannot come.
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
+use ringraft::kv::{Command, Condition};
+use ringraft::{Engine, GroupId};
 use ringraft_tests::released::SECOND;
 use ringraft_tests::steps::{
     PATIENCE, call, connect, lines, one_node, refused, repeated, shell, start, succeeded, unpacked,
 };
 use testkit::client::Value;
 use testkit::poll;
-use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, VALKEY_9, data_dir};
+use testkit::process::{Cluster, Options, Process, REDIS_8, Redis, VALKEY_9, data_dir, free_ports};
 
 use super::import::{
     NOT_REPLICATED, assert_exits, assert_same, await_following, await_words, contents, fill_field_deadlines,
@@ -212,7 +215,7 @@ fn an_import_of_only_a_part_says_so_and_tells_no_client_to_switch() {
     let delete = &mut || drop(lines(source, &format!("DEL k{}", keys.next().unwrap_or_default())));
     end_following(&replica, delete, 1, "still loses keys");
 
-    lines(source, &format!("REPLICAOF 127.0.0.1 {}", testkit::process::free_ports(1)));
+    lines(source, &format!("REPLICAOF 127.0.0.1 {}", free_ports(1)));
     refused(&scan(&redis), 1, &["without a link to its primary"]);
 }
 
@@ -245,6 +248,45 @@ fn a_scan_fails_unless_the_source_shows_that_nobody_has_written() {
     let mut import = scan(&redis.address().to_string());
     assert_exits(&mut import, 1);
     assert!(import.explain("").contains("all libraries: NOPERM"));
+}
+
+#[test]
+fn a_scan_sees_the_writes_of_a_program_that_embeds_its_source() {
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let [peer, from] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_ports(1))));
+    let builder = Engine::builder(1, dir.path().join("node")).shards(1).groups(1);
+    let engine = builder.peer(1, peer).client(from).start_kv().expect("it starts");
+    engine.ready_blocking(PATIENCE).expect("it gets ready");
+    let group = engine.group(GroupId(1)).expect("a group");
+    let set = Command::Set { key: b"a", value: b"1", condition: Condition::Always, get: false }.to_vec();
+    let write = || drop(group.propose_blocking(set.clone()).expect("a write"));
+    let read = || drop(group.query_blocking(Command::Get { key: b"a" }.to_vec()).expect("a read"));
+    let scan = |meanwhile: &dyn Fn(), code| {
+        let args = ["import", "--scan", "--into-existing", "--from", &from.to_string()];
+        let mut import = Process::start(tool(&cluster, &args, dir.path())).expect("it starts");
+        poll::until(Instant::now() + PATIENCE, || {
+            meanwhile();
+            import.exited().is_some()
+        });
+        assert_exits(&mut import, code);
+        import.explain("")
+    };
+    assert!(scan(&write, 1).contains("is still written to"));
+    scan(&read, 0);
+    assert_eq!(lines(&mut connect(cluster.address(1)), "EXISTS a"), Value::Integer(1));
+}
+
+#[test]
+fn a_scan_takes_no_other_server_for_a_node_of_its_source() {
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    // At the address that both nodes name, node 1 of another cluster answers.
+    let args = vec![format!("--advertise={}", cluster.address(1))];
+    let source = start(Options { nodes: 2, groups: Some(1), args, ..Options::default() });
+    for (asked, other) in [(1, 2), (2, 1)] {
+        let line =
+            format!("$R import --scan --from {} --target {}", source.address(asked), cluster.address(1));
+        refused(&shell(dir.path(), &line), 1, &[&format!("node {other} is not the server at")]);
+    }
 }
 
 #[test]

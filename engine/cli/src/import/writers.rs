@@ -65,24 +65,29 @@ impl Writers {
     }
 }
 
-/// Asks the source. If that is a ringraft node, it also asks the nodes that it reaches: each takes writes,
-/// and counts only its own clients' commands.
+/// Asks the source. If that is a ringraft node, it also asks the other nodes: each takes writes, and counts
+/// only those of its own clients.
 fn infos(server: &Server) -> io::Result<Infos> {
     let mut link = server.connect()?;
     let (own, mut all) = (link.info("all")?, Infos::new());
     if info_field(&own, "ringraft_nodes").is_some_and(|nodes| nodes != "1") {
         let status: Status = serde_json::from_slice(&link.call(&[b"RINGRAFT", b"STATUS"], bulk)?)?;
-        for node in status.nodes.iter().filter(|node| node.reachable && node.id != status.node) {
+        for node in status.nodes.iter().filter(|node| node.id != status.node) {
             let address = node.client.as_deref().unwrap_or_default();
-            let info = server.neighbour(address).and_then(|other| other.connect()?.info("all"));
-            let info = info.map_err(|error| io::Error::other(format!("node {}: {error}", node.id)))?;
             // Behind a tunnel or a translation of addresses, another server may answer there.
-            if info_field(&info, "ringraft_node") != Some(node.id.to_string().as_str())
-                || info_field(&info, "master_replid") != info_field(&own, "master_replid")
-            {
-                return Err(io::Error::other(format!("node {} is not the server at {address}", node.id)));
+            let is_node = |info: &str| {
+                info_field(info, "ringraft_node") == Some(node.id.to_string().as_str())
+                    && info_field(info, "master_replid") == info_field(&own, "master_replid")
+            };
+            match server.neighbour(address).and_then(|other| other.connect()?.info("all")) {
+                Ok(info) if is_node(&info) => drop(all.insert(address.to_owned(), info)),
+                // Neither the source nor the import reaches that node, so it counts as down.
+                _ if !node.reachable => {}
+                Ok(_) => {
+                    return Err(io::Error::other(format!("node {} is not the server at {address}", node.id)));
+                }
+                Err(error) => return Err(io::Error::other(format!("node {}: {error}", node.id))),
             }
-            all.insert(address.to_owned(), info);
         }
     }
     all.insert(server.to_string(), own);
@@ -93,6 +98,10 @@ fn judge(before: &str, after: &str) -> Verdict {
     let both = |name| [before, after].map(|info| info_field(info, name));
     let is_ringraft = both("ringraft_nodes")[0].is_some();
     let is_replica = both("role")[0] == Some("slave") && !is_ringraft;
+    // A program that embeds a ringraft node writes without commands.
+    if matches!(both("ringraft_library_writes_total"), [Some(old), Some(new)] if old != new) {
+        return Verdict::Written;
+    }
     // A primary's count of changes is exact. But a save resets it, and some servers always show 0. A ringraft
     // node counts log entries there, also those of expiry and elections.
     let [save_before, save_after] = both("rdb_last_save_time");

@@ -67,6 +67,7 @@ metrics! {
         round_commands_total: Counter, "commands that the workers of those rounds applied; each key of an MSET counts";
         commands_total: Counter, "commands that were answered, or will be";
         commands_per_second: Gauge, "commands in the last second";
+        library_writes_total: Counter, "writes that came through the library's handles, and not as Redis commands";
         error_replies_total: Counter, "error replies of any kind";
         unavailable_replies_total: Counter, "error replies that blame the cluster and not the command: CLUSTERDOWN, TRYAGAIN, TIMEOUT and NOSPACE";
         received_bytes_total: Counter, "bytes received from clients";

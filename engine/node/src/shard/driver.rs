@@ -26,6 +26,7 @@ use crate::base::fatal::{Fatal, FatalHook};
 use crate::base::health::Health;
 use crate::base::io::{Action, ClientData, Input};
 use crate::directory::Directory;
+use crate::metrics::ShardMetrics;
 use crate::request::calls::CallQueue;
 use crate::tls::Sockets;
 
@@ -111,7 +112,7 @@ pub(crate) async fn run(context: Context, mut start: ShardStart) {
         accept_log,
         leavers: Leavers::default(),
     };
-    let ended = driver.run(&directory.shard(shard_number).health).await;
+    let ended = driver.run(&directory.shard(shard_number).health, directory.metrics(shard_number)).await;
     driver.end(ended, (&directory, shard_number), &fatal_hook).await;
 }
 
@@ -160,8 +161,8 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(&mut self, health: &Health) -> Result<(), Fatal> {
-        let ended = self.run_turns().await;
+    async fn run(&mut self, health: &Health, metrics: &ShardMetrics) -> Result<(), Fatal> {
+        let ended = self.run_turns(metrics).await;
         health.end();
         if ended.is_err() || !self.shard.is_stopped() {
             return ended;
@@ -198,7 +199,7 @@ impl Driver {
         hook(&fatal);
     }
 
-    async fn run_turns(&mut self) -> Result<(), Fatal> {
+    async fn run_turns(&mut self, metrics: &ShardMetrics) -> Result<(), Fatal> {
         let mut events = Vec::new();
         while !self.shard.is_stopped() {
             self.ring.wait().await;
@@ -226,6 +227,9 @@ impl Driver {
                 count.min(MESSAGES_PER_TURN_MAX),
                 bytes,
                 |call| {
+                    if call.kind.may_write() && call.group.0 != 0 {
+                        metrics.library_writes_total.add(1);
+                    }
                     self.messages.push(ShardMessage::Call(call));
                 },
             );
