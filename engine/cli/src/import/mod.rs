@@ -150,6 +150,8 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
             "done"
         } else if imported {
             "imported"
+        } else if changes > 0 {
+            "can be imported, unless a change fails on the data: the check runs none"
         } else {
             "can be imported"
         }
