@@ -4,10 +4,12 @@ use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::process::{Command, Output};
 
-use ringraft_tests::steps::{PATIENCE, start};
+use ringraft_tests::steps::{PATIENCE, connect, lines, repeated, start};
+use testkit::client::Value;
 use testkit::process::{Cluster, Options, Redirect};
 
 use crate::closing::{client, soon};
+use crate::growing::{await_rest, eager, joining, voters};
 use crate::programs::setting;
 use crate::upgrade::wait_level;
 
@@ -36,11 +38,15 @@ fn assert_good(output: &Output) {
 }
 
 #[test]
-fn by_default_they_find_one_master_though_several_nodes_and_shards_lead() {
+fn by_default_they_find_one_master_also_after_growth() {
     let Some(python) = setting("python-packages", "RINGRAFT_PYTHON") else { return };
-    // With more nodes than replicas, no node can lead all groups.
-    let cluster = start(Options { nodes: 4, shards: 2, groups: Some(8), ..Options::default() });
+    let mut cluster = start(Options { shards: 2, ..eager(3, 1, Some(8), &[]) });
     cluster.command("CONFIG SET notify-keyspace-events E$", PATIENCE).unwrap();
+    lines(&mut connect(cluster.address(1)), &repeated(200, |key| format!("SET key:{key} early;")));
+    cluster.launch_as(4, joining(&cluster, 4, cluster.peer_address(1))).unwrap();
+    cluster.wait_ready(4).unwrap();
+    // With more nodes than replicas, no node can lead all groups.
+    await_rest(&cluster, 1, |status| voters(status).iter().any(|voters| voters.contains(&4)));
     let ask = |id, line| client(cluster.address(id), &[]).line(line).unwrap();
     let master = |id| {
         let nodes = ask(id, "CLUSTER NODES").text().unwrap();
@@ -50,7 +56,8 @@ fn by_default_they_find_one_master_though_several_nodes_and_shards_lead() {
     };
     let named = || ask(1, "SENTINEL GET-MASTER-ADDR-BY-NAME any").items()?.get(1)?.text();
     soon("the master of the Sentinels at all nodes", || cluster.ids().all(|id| master(id) == named()));
-    assert_good(&run_clients(&python, cluster.address(2), 1));
+    cluster.ids().for_each(|id| assert_eq!(ask(id, "DBSIZE"), Value::Integer(200)));
+    assert_good(&run_clients(&python, cluster.address(4), 1));
 }
 
 #[test]
