@@ -81,6 +81,13 @@ fn a_node_is_named_until_it_stops_or_is_alone() {
     let mut stranger = client(site.sentinel(1), &["CLIENT SETNAME app", "AUTH any", "RESET", LOGIN]);
     assert!(ask(&mut stranger, "SENTINEL SENTINELS any").contains(&port_of(site.sentinel(2))));
     assert!(ask(&mut stranger, "SENTINEL MASTERS").starts_with("name shop ip 127.0.0.1"));
+    // StackExchange.Redis 2 sends only MASTERS first, and keeps its order only if it learns of all nodes.
+    for (first, listed) in [("PING", 2), ("HELLO 3", 0), ("CLIENT SETINFO lib-name redis-py", 0)] {
+        let replicas =
+            ask(&mut client(site.sentinel(1), &[first, "SENTINEL MASTERS"]), "SENTINEL REPLICAS shop");
+        assert_eq!((replicas.matches("flags slave").count(), replicas.is_empty()), (listed, listed == 0));
+    }
+    assert_eq!(ask(&mut client(site.sentinel(1), &[]), "SENTINEL REPLICAS shop"), "");
     assert!(!ask(&mut stranger, "INFO everything").contains("keys"));
     for line in ["GET k", "PUBLISH c m", "CLIENT LIST", "CONFIG GET *", "MULTI", "MONITOR", "RINGRAFT STATUS"]
     {

@@ -6,6 +6,7 @@ use net::resp::{Proto, reply};
 
 use crate::front::plan::{Ask, Plan, container, refuse};
 use crate::front::sentinel::{other_nodes, quorum, run_id};
+use crate::front::session::Session;
 use crate::front::table::{Front, Row};
 use crate::front::view::{Node, Redirect};
 
@@ -136,7 +137,18 @@ fn masters<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     list(ask, &all)
 }
 
-/// Clients check the role of a replica, so a node that calls itself a master is none.
+/// Whether a client is StackExchange.Redis 2 with Sentinel settings, which names no library at this port.
+///
+/// It chooses one master among the nodes that it learns of at its start. Without them it keeps each former
+/// master beside the new one, and spreads its commands over both, out of order. Version 3 speaks RESP3.
+fn needs_all_nodes(session: &Session) -> bool {
+    session.is_sentinel
+        && session.has_listed_masters
+        && session.lib_name.is_empty()
+        && session.proto == Proto::Resp2
+}
+
+/// Most clients check the role of a replica, so to them a node that calls itself a master is none.
 fn replicas<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
     let (view, (host, port)) = (ask.view, ask.session.master_address(ask.view).unwrap_or_default());
     let port = port.to_string();
@@ -159,7 +171,8 @@ fn replicas<'a>(ask: Ask<'a, '_>) -> Plan<'a> {
         )
     };
     let master = ask.session.master(view).map_or(view.own().node, |master| master.id);
-    let is_replica = |node: &&Node| view.has_single_master() && node.id != master && node.port != 0;
+    let lists_others = view.has_single_master() || needs_all_nodes(ask.session);
+    let is_replica = |node: &&Node| lists_others && node.id != master && node.port != 0;
     let replicas = Vec::from_iter(view.nodes().iter().filter(is_replica).map(replica));
     list(ask, &replicas)
 }
