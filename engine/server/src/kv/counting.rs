@@ -278,8 +278,7 @@ impl Kv {
         }
     }
 
-    /// Has the next step of a slot move wait for the pass that a request needs, since each step restarts
-    /// that.
+    /// Finishes a request's pass before the next step of a slot move, which would restart it.
     pub(super) fn count_before_step(&self) {
         if self.keeps_counts_exact() && self.group.export.borrow().is_none() && self.arrival().is_none() {
             self.finish_pass();
