@@ -51,7 +51,8 @@ pub(super) struct Source<D: Disk> {
     later: VecDeque<Located>,
     scan: Option<Scan<D::File>>,
     blocks: Option<Blocks>,
-    /// Where the keys and values of `blocks` are.
+    /// Where the keys and values of `blocks` are. It is empty in front of a large block, which is read when
+    /// its key is the least.
     places: Vec<Place>,
     at: usize,
 }
@@ -95,19 +96,30 @@ impl<D: Disk> Merge<D> {
         Ok(self.current().map(|(item, (file, _))| (item, file.name.id.index)))
     }
 
-    /// Finds the sources with the least key. Two keys are compared once: in memory that was just read each look is expensive.
+    /// Finds the sources with the least key, and reads their items.
     pub(super) async fn find_next(&mut self) -> Result<(), SnapshotError> {
-        if !self.next.is_empty() {
-            return Ok(());
-        }
-        for source in &mut self.sources {
-            if source.at == source.places.len() && !source.has_ended() {
-                source.read_on(&self.disk, b"").await?;
+        while self.next.is_empty() {
+            for source in &mut self.sources {
+                if source.at == source.places.len() && !source.has_ended() {
+                    source.read_on(&self.disk, b"").await?;
+                }
             }
+            self.find_least();
+            let unread = self.next.iter().copied().find(|number| self.sources[*number].places.is_empty());
+            let Some(number) = unread else { break };
+            self.next.clear();
+            self.sources[number].read_blocks(b"").await?;
         }
+        Ok(())
+    }
+
+    /// Lists the sources with the least key. Two keys are compared once: in memory that was just read each
+    /// look is expensive.
+    #[inline]
+    fn find_least(&mut self) {
         let mut least = None;
         for (number, source) in self.sources.iter().enumerate() {
-            let Some(Item { key, .. }) = source.item() else { continue };
+            let Some(key) = source.key() else { continue };
             match least.map_or(Ordering::Less, |least| compare(key, least)) {
                 Ordering::Less => {
                     least = Some(key);
@@ -118,7 +130,6 @@ impl<D: Disk> Merge<D> {
             }
             self.next.push(number);
         }
-        Ok(())
     }
 
     /// The item that was found, and its file.
@@ -136,10 +147,10 @@ impl<D: Disk> Merge<D> {
             .iter()
             .enumerate()
             .filter(|(number, _)| *number != own)
-            .filter_map(|(_, source)| source.item());
+            .filter_map(|(_, source)| source.key());
         self.sources[own].at == 0
             && file.first_key.as_deref() == Some(item.key)
-            && (others.all(|other| file.last_key.as_deref() < Some(other.key))
+            && (others.all(|other| file.last_key.as_deref() < Some(other))
                 || runtime::mutant!("compaction.moves_overlapped_file"))
     }
 
@@ -152,6 +163,12 @@ impl<D: Disk> Merge<D> {
             .sum()
     }
 
+    /// The bytes of the blocks that it holds.
+    #[cfg(test)]
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.sources.iter().filter_map(|source| Some(source.blocks.as_ref()?.bytes().len())).sum()
+    }
+
     /// Passes the item that was peeked at, and older ones with its key.
     pub fn pass(&mut self) {
         self.next.drain(..).for_each(|number| self.sources[number].at += 1);
@@ -160,7 +177,7 @@ impl<D: Disk> Merge<D> {
     /// Passes the rest of that item's file.
     pub(super) fn pass_file(&mut self) {
         let source = &mut self.sources[self.next[0]];
-        (source.scan, source.at) = (None, source.places.len());
+        (source.scan, source.blocks, source.at) = (None, None, source.places.len());
         self.next.clear();
     }
 }
@@ -176,7 +193,13 @@ impl<D: Disk> Source<D> {
         Some(Item { key: &bytes[place.key.clone()], value: &bytes[place.value.clone()] })
     }
 
-    /// Reads up to the next items with a key of at least `from`.
+    /// The key of its next item, which may be in a large block that is not read yet.
+    #[inline]
+    fn key(&self) -> Option<&[u8]> {
+        self.item().map(|item| item.key).or_else(|| self.scan.as_ref()?.key_of_large())
+    }
+
+    /// Reads up to the next items with a key of at least `from`, or up to a large block that begins with one.
     async fn read_on(&mut self, disk: &D, from: &[u8]) -> Result<(), SnapshotError> {
         self.at = 0;
         self.places.clear();
@@ -192,17 +215,26 @@ impl<D: Disk> Source<D> {
                 continue;
             };
             self.blocks.take().into_iter().for_each(|blocks| scan.give_back(blocks));
-            self.blocks = scan.next().await?;
-            let Some(blocks) = &self.blocks else {
-                self.scan = None;
-                continue;
-            };
-            blocks.items().try_for_each(|item| {
-                item.map(|item| {
-                    self.places.extend((from.is_empty() || item.key >= from).then(|| blocks.place(&item)))
-                })
-            })?;
+            if scan.key_of_large() >= Some(from) {
+                break;
+            }
+            self.read_blocks(from).await?;
         }
         Ok(())
+    }
+
+    /// Reads the next blocks of the open file, and finds their items with a key of at least `from`.
+    async fn read_blocks(&mut self, from: &[u8]) -> Result<(), SnapshotError> {
+        let Some(scan) = &mut self.scan else { return Ok(()) };
+        self.blocks = scan.next().await?;
+        let Some(blocks) = &self.blocks else {
+            self.scan = None;
+            return Ok(());
+        };
+        blocks.items().try_for_each(|item| {
+            item.map(|item| {
+                self.places.extend((from.is_empty() || item.key >= from).then(|| blocks.place(&item)))
+            })
+        })
     }
 }

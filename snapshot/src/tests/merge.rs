@@ -8,6 +8,8 @@ use testkit::disk::{SimDisk, block_on};
 use super::{Items, build, id, open};
 use crate::Merge;
 
+const LARGE_BYTES: usize = 1200 << 10;
+
 async fn merge_all(disk: &SimDisk, files: &[crate::Located]) -> Items {
     let mut merge = Merge::open(disk, crate::runs_of(disk, files).await.unwrap(), b"").await.unwrap();
     let mut items = Items::new();
@@ -15,6 +17,7 @@ async fn merge_all(disk: &SimDisk, files: &[crate::Located]) -> Items {
         items.push((item.key.to_vec(), item.value.to_vec()));
         let again = merge.peek().await.unwrap().map(|item| (item.key.to_vec(), item.value.to_vec()));
         assert_eq!(again.as_ref(), items.last(), "looking changes nothing");
+        assert!(merge.held_bytes() < 3 * LARGE_BYTES, "it holds only the large values of one key");
         merge.pass();
     }
     merge.pass();
@@ -60,6 +63,16 @@ fn a_merge_goes_over_the_ends_of_what_is_read_at_once() {
     };
     check(&[items(2, 7), items(1, 9), items(3, 5)]);
     check(&[BTreeMap::new(), items(1, 9), BTreeMap::new()]);
+}
+
+#[test]
+fn a_merge_reads_a_large_value_only_when_its_key_is_next() {
+    // Each run shares one large value's key with the next. Short values stand at the start and between them.
+    let run = |run: u8| -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let large = [run, run + 1, run + 20].map(|key| (vec![key + 10], vec![run; LARGE_BYTES]));
+        large.into_iter().chain([run % 2 * 12, 20].map(|key| (vec![key, run], vec![run]))).collect()
+    };
+    check(&[2, 0, 3, 1, 4].map(run));
 }
 
 #[test]

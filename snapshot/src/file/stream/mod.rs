@@ -27,8 +27,12 @@ const READ_BYTES: u64 = (PIECE_BYTES - 2 * PAGE_BYTES) as u64;
 const PIECE_BYTES: usize = 256 << 10;
 
 /// What is read while what came before is gone through: eight reads, as beside a busy shard one takes a few of its turns, however small
-/// it is. A large block may go beyond it, alone.
+/// it is.
 const AHEAD_BYTES: u64 = 8 * READ_BYTES;
+
+/// A *large* block has more bytes than this, and is read only when its turn has come. Otherwise a merge would
+/// hold two of the longest values for each of its runs.
+const USUAL_BLOCK_BYTES_MAX: usize = 1 << 20;
 
 /// A sorted file that is read from front to back. What is read is verified.
 pub struct FileStream<F> {
@@ -202,11 +206,25 @@ impl<F: File> Scan<F> {
     /// `Io`, or `Corrupt`. The pass is over then.
     pub async fn next(&mut self) -> Result<Option<Blocks>, SnapshotError> {
         self.begin_reads().await;
-        let Some((entries, read)) = self.ahead.pop_front() else { return Ok(None) };
+        let next = match self.ahead.pop_front() {
+            None => self.begin().await,
+            next => next,
+        };
+        let Some((entries, read)) = next else { return Ok(None) };
         let bytes = read.end().await?;
         self.begin_reads().await;
         self.pieces += 1;
         Blocks::read(bytes, entries, &self.run.path).map(Some).map_err(|damage| damage.of(&self.run.path))
+    }
+
+    /// The first key of the next blocks, if they are one large block.
+    pub(crate) fn key_of_large(&self) -> Option<&[u8]> {
+        (self.ahead.is_empty() && self.has_reached_large()).then(|| self.run.index().key(self.next_block))
+    }
+
+    fn has_reached_large(&self) -> bool {
+        let index = self.run.index();
+        self.next_block < index.len() && index.entry(self.next_block).plain_bytes() > USUAL_BLOCK_BYTES_MAX
     }
 
     /// These are gone through: their memory serves the next reads. No more comes back than was read.
@@ -224,6 +242,7 @@ impl<F: File> Scan<F> {
         };
         while (self.ahead.is_empty()
             || self.ahead.iter().map(bytes).sum::<u64>() < AHEAD_BYTES.min(self.pieces / 8 * READ_BYTES))
+            && !self.has_reached_large()
             && let Some(read) = self.begin().await
         {
             self.ahead.push_back(read);
