@@ -31,7 +31,7 @@ fn a_wait_ends_with_its_replicas_or_its_client() {
 
 #[test]
 fn a_burst_of_long_replies_closes_no_client() {
-    simulated(2, connection_scripts::a_burst_of_long_replies_closes_no_client);
+    simulated(1, connection_scripts::a_burst_of_long_replies_closes_no_client);
 }
 
 fn one_node(args: Vec<String>) -> Cluster {

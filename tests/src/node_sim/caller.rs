@@ -86,6 +86,21 @@ impl World {
         self.caller = before;
     }
 
+    /// Asks on a new connection, which leaves its replies in the socket until [`World::read_from_now`].
+    pub fn ask_unread(&mut self, address: SocketAddr, line: &str) -> usize {
+        let number = self.caller_number();
+        let socket = SocketId::simulated(u32::try_from(number).expect("few clients"), 0);
+        let connection = self.call(Party::Client(number), socket, address);
+        self.send(connection, 0, vec![Part::Bytes(format!("{line}\r\n").into_bytes())]);
+        connection
+    }
+
+    /// Has such a connection take and drop all that comes.
+    pub fn read_from_now(&mut self, connection: usize) {
+        self.connections[connection].read(0, Reading::All);
+        self.hand_over(connection, 0);
+    }
+
     /// Sends commands on a new connection, whose replies are kept among [`World::listeners`].
     pub fn add_listener(&mut self, address: SocketAddr, line: &str) {
         let before = std::mem::take(&mut self.caller);

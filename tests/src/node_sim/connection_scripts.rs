@@ -3,6 +3,7 @@
 use fastrand::Rng;
 use testkit::client::Value;
 
+use super::machine::client_address;
 use super::redis_scripts::three;
 use super::script::Script;
 use crate::core_sim::trace::Trace;
@@ -53,18 +54,33 @@ pub fn a_wait_ends_with_its_replicas_or_its_client(mut random: Rng, trace: Trace
     script.end();
 }
 
-/// Clients ask at one moment for more than a small node can hold, and each gets its reply.
+/// Clients ask at one moment for more than a small node can hold, and read only after a second. Their short
+/// commands open the window, so that all start at once. Each gets its reply, at the leader and at a follower.
 pub fn a_burst_of_long_replies_closes_no_client(random: Rng, trace: Trace) {
     const CLIENTS: u64 = 32;
     const BYTES: u64 = 8 << 20;
-    let mut script = Script::begin(random, trace, 1, |profile| profile.links.lost_per_mille = 0);
+    let mut script = Script::begin(random, trace, 2, |profile| profile.links.lost_per_mille = 0);
+    for machine in 0..2 {
+        while script.world.machines[machine].running().is_none_or(|node| node.memory_bytes > 256 << 20) {
+            script.restart(machine);
+            script.until_done(machine, "GET n");
+        }
+    }
     script.until_done(0, &format!("SETRANGE long {} x", BYTES - 1));
-    (0..CLIENTS).for_each(|_| script.send_aside(0, "GET long"));
-    script.wait("all replies", |script| {
-        let Some(node) = script.world.machines[0].running() else { return false };
-        (0..node.shards()).map(|shard| node.metrics(shard).sent_bytes_total.get()).sum::<u64>()
-            > CLIENTS * BYTES
-    });
+    script.pass(8_000_000); // the group has gone to its preferred leader
+    let leader = script.leader().expect("the group is calm");
+    for (machine, long) in [(leader, "GETEX long EX 1000"), (1 - leader, "GET long")] {
+        let lines = format!("INCR n\r\nINCR n\r\nINCR n\r\n{long}");
+        let ask = |_| script.world.ask_unread(client_address(machine, 0), &lines);
+        let connections = Vec::from_iter((0..CLIENTS).map(ask));
+        script.pass(1_000_000);
+        connections.into_iter().for_each(|connection| script.world.read_from_now(connection));
+        script.wait("all replies", |script| {
+            let Some(node) = script.world.machines[machine].running() else { return false };
+            (0..node.shards()).map(|shard| node.metrics(shard).sent_bytes_total.get()).sum::<u64>()
+                > CLIENTS * BYTES
+        });
+    }
     script.until_done(0, "DEL long");
     script.end();
 }

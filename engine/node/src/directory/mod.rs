@@ -16,6 +16,7 @@ mod machine;
 pub mod metering;
 pub mod missing;
 mod nodes;
+mod reply_backlog;
 mod scans;
 pub mod seats;
 pub(crate) mod serial;
@@ -45,6 +46,7 @@ pub use lapses::Lapse;
 pub use machine::MachineFacts;
 pub use nodes::NodeFacts;
 use nodes::NodeTable;
+pub use reply_backlog::ReplyBacklog;
 pub use shards::ShardCount;
 use shards::{ShardFacts, ShardTable};
 pub use sides::Side;
@@ -90,6 +92,8 @@ pub struct Directory {
     pub tracking: ShardCount,
     /// The shards with monitors.
     pub monitoring: ShardCount,
+    /// The long replies that the node's clients have not read.
+    pub reply_backlog: ReplyBacklog,
     /// The balancer gets reports, so cores and requests are measured.
     pub is_measured: AtomicBool,
     /// The application of the keys knows bundles. A program's machine does not, though it may serve Redis's clients.
@@ -142,6 +146,7 @@ impl Directory {
             has_remote_listeners: AtomicBool::new(false),
             tracking: ShardCount::default(),
             monitoring: ShardCount::default(),
+            reply_backlog: ReplyBacklog::default(),
             is_measured: AtomicBool::new(false),
             has_bundles: AtomicBool::new(false),
             members: RwLock::default(),

@@ -40,8 +40,8 @@ pub fn unread_bytes_max(memory_bytes: u64, shards: u16) -> usize {
     part.max(2 * reply_bytes_max(memory_bytes, Level::NEWEST))
 }
 
-/// How far answers that are longer than expected may exceed [`unread_bytes_max`]. Beyond that some are given
-/// up, or the node would run out of memory.
+/// How far the answers that no pause of the groups holds back may exceed [`unread_bytes_max`]. Beyond that
+/// some are given up, or the node would run out of memory.
 pub fn unread_bytes_ceiling(unread_bytes_max: usize) -> usize {
     unread_bytes_max.saturating_mul(3)
 }

@@ -67,6 +67,7 @@ use crate::members::Members;
 use crate::request::calls::Call;
 use crate::request::files::FilesRequest;
 use crate::request::{Kind, Outcome, Owner, ReplyTo, Unanswered};
+use answers::SPECULATIVE_BYTES_MAX;
 use background::{Background, Job};
 use calls::Calls;
 use cluster::ClusterDriver;
@@ -182,6 +183,7 @@ impl<D: Disk> Shard<D> {
         messages: &mut Vec<ShardMessage>,
     ) -> Result<(), Fatal> {
         self.turn.begin(now);
+        self.turn.awaits_readers = self.turn.directory.reply_backlog.is_full() || self.peers.are_links_full();
         self.front.begin_turn(now);
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.
@@ -489,6 +491,9 @@ impl<D: Disk> Shard<D> {
             }
             ShardMessage::Call(call) => requests.single.extend(self.calls.take(call)),
             ShardMessage::Answers(parcel) => parcel.unpack(|ticket, outcome, bytes| {
+                if bytes.len() > SPECULATIVE_BYTES_MAX {
+                    turn.directory.reply_backlog.remove_crossing(bytes.len());
+                }
                 turn.answers.push_bytes(ReplyTo::Client(ticket), outcome, bytes)
             }),
             ShardMessage::Front(message) => {
@@ -823,11 +828,16 @@ impl<D: Disk> Shard<D> {
     /// Delivers the turn's answers, and sends what peers and clients are owed.
     fn send(&mut self) {
         let Shard { turn, front, log, peers, groups, cluster, calls, .. } = self;
-        let Turn { answers, mesh, now, .. } = turn;
+        let Turn { answers, mesh, now, directory, .. } = turn;
         answers.drain(|to, outcome, bytes| match to {
             ReplyTo::Client(ticket) => match ticket.origin {
                 None => front.handle_answer(ticket, outcome, bytes),
-                Some(shard) => mesh.answer(shard, ticket, outcome, bytes),
+                Some(shard) => {
+                    if bytes.len() > SPECULATIVE_BYTES_MAX {
+                        directory.reply_backlog.add_crossing(bytes.len());
+                    }
+                    mesh.answer(shard, ticket, outcome, bytes)
+                }
             },
             ReplyTo::Peer { node, shard, sequence, .. } => peers.reply(node, shard, sequence, outcome, bytes),
             ReplyTo::Handle { call } => {

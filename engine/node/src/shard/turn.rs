@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft::{NodeId, Time};
+use raft::{GroupId, NodeId, Time};
 use runtime::pulse::Pulse;
 use runtime::pulse::Task;
 use snapshot::Lookups;
@@ -46,6 +46,8 @@ pub(crate) struct Turn {
     pub(super) directory: Arc<Directory>,
     /// A planned stop is under way: no new work begins.
     pub(super) is_stopping: bool,
+    /// Too many long answers wait for clients or links: no group but 0 makes further answers.
+    pub(super) awaits_readers: bool,
     /// The users and settings that are in force on this shard.
     pub(super) setup: Rc<Valid>,
     /// That setup limits the sum of all keys.
@@ -99,6 +101,7 @@ impl Turn {
             directory: Arc::clone(&settings.directory),
             settings,
             is_stopping: false,
+            awaits_readers: false,
             free_bytes: u64::MAX,
             pacer,
             clock,
@@ -133,6 +136,12 @@ impl Turn {
         (self.now, self.has_more, self.wake_at) = (now, false, Time::NEVER);
         self.pulse.begin_turn();
         self.health().begin_turn();
+    }
+
+    /// Whether a group pauses until long answers have left.
+    #[inline]
+    pub(super) fn pauses(&self, group: GroupId) -> bool {
+        self.awaits_readers && group != GroupId(0) && !runtime::mutant!("replies.groups_never_pause")
     }
 
     /// Puts the node's newest setup in force.

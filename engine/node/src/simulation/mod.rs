@@ -131,6 +131,8 @@ pub struct Node<D: Disk> {
     meshed: bool,
     /// How long a unit of [work](pulse::work) takes on its processor.
     unit: Duration,
+    /// The memory that its last shard reckons with.
+    pub memory_bytes: u64,
 }
 
 impl<D: Disk> Drop for Node<D> {
@@ -163,6 +165,7 @@ impl<D: Disk> Node<D> {
             wall_us: Rc::default(),
             meshed: false,
             unit: Duration::ZERO,
+            memory_bytes: 0,
             machines: prepared.machines(builder, Arc::new(move |group| factory(group).into_app())),
             fronts: Arc::clone(&prepared.fronts),
             directory: Arc::clone(&prepared.directory),
@@ -173,6 +176,7 @@ impl<D: Disk> Node<D> {
             if settings.seed.is_multiple_of(2) {
                 settings.memory_bytes = 256 << 20;
             }
+            node.memory_bytes = settings.memory_bytes;
             let places = places(builder, &prepared.identity, &settings, prepared.shards);
             let opening = Box::pin(open_on(disk(shard), places, node.machines.clone()));
             let doorbell = Doorbell::unheard().map_err(|error| StartError::Settings(error.to_string()))?;

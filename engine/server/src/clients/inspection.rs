@@ -60,6 +60,7 @@ impl Clients {
             ),
             ("clients that have left", clients().filter(|client| client.has_left()).count()),
             ("clients that wait for room", self.connections.reply_room.queued().count()),
+            ("shards with a full backlog", self.directory.reply_backlog.has_full_shard().into()),
             ("room reserved for replies", self.usage.reservations),
             ("blocked clients counted", usize::from(self.connections.metrics().blocked_clients.get() > 0)),
             ("connections with requests in order", self.cross_group.order.len()),

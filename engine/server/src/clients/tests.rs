@@ -666,6 +666,26 @@ fn slow_readers_are_closed_only_when_others_wait_and_short_commands_never_wait()
 }
 
 #[test]
+fn the_groups_pause_while_replies_exceed_the_limit_and_more_are_awaited() {
+    let mut fixture = Fixture::small();
+    let is_full = |fixture: &Fixture| fixture.clients.directory.reply_backlog.has_full_shard();
+    let pops = fixture.burst(2..5, b"LPOP jobs\r\n");
+    let stuck = Vec::from_iter(pops[..2].iter().map(socket_of));
+    for (pop, mib) in pops.iter().zip([8, 12]) {
+        assert!(!is_full(&fixture));
+        fixture.answer(pop, Outcome::Done, &vec![b'+'; mib * MIB]);
+        fixture.read_all(&stuck);
+    }
+    assert!(is_full(&fixture));
+    (0..4).for_each(|_| fixture.pass_second(&stuck));
+    assert!(stuck.iter().map(|socket| fixture.clients.has_socket(*socket)).eq([true, false]));
+    assert!(!is_full(&fixture));
+    fixture.answer(&pops[2], Outcome::Done, &vec![b'+'; 12 * MIB]);
+    fixture.flush();
+    assert!(fixture.clients.usage.unread_bytes > 17 * MIB && !is_full(&fixture), "no reply is awaited");
+}
+
+#[test]
 fn a_blocked_client_whose_turn_has_come_waits_for_room() {
     let mut fixture = Fixture::small();
     fixture.block(b"BLPOP jobs 0\r\n");

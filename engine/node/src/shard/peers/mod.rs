@@ -101,8 +101,10 @@ pub(crate) struct Peers {
     data_dir: Arc<SharedDataDir>,
     /// The number of outboxes made since the start.
     outboxes: u64,
-    /// The most bytes of answers that an outbox holds.
+    /// The shard's groups pause while the outboxes hold more bytes of answers than this.
     reply_bytes_max: usize,
+    /// A long answer has been queued since the outboxes were last found to have room.
+    has_long_answers: bool,
 }
 
 impl Peers {
@@ -154,12 +156,11 @@ impl Peers {
             refused_as_copy_since: None,
             data_dir: Arc::clone(&settings.data_dir),
             outboxes: 0,
-            reply_bytes_max: crate::options::budget::unread_bytes_ceiling(
-                crate::options::budget::unread_bytes_max(
-                    settings.memory_bytes,
-                    settings.directory.placement.shards,
-                ),
+            reply_bytes_max: crate::options::budget::unread_bytes_max(
+                settings.memory_bytes,
+                settings.directory.placement.shards,
             ),
+            has_long_answers: false,
             grace_until: Time(0),
             clocks: Clocks::new(wall_clock),
         }
@@ -368,9 +369,21 @@ impl Peers {
         let is_unknown = outcome == Outcome::Busy && self.directory.allows(&BUSY_ANSWERS).is_err();
         let outcome = if is_unknown { Outcome::Refused } else { outcome };
         let peer = PeerShard { node, shard };
+        self.has_long_answers |= bytes.len() > outbox::SMALL_REPLY_BYTES;
         if let Some(state) = self.links.iter_mut().find(|state| state.peer == peer && state.up) {
             state.outbox.reply(sequence, outcome, bytes, self.directory.allows(&LONG_REPLIES).is_ok());
         }
+    }
+
+    /// Whether too many bytes of answers wait for frames. A peer that has fallen silent holds up nobody.
+    #[inline]
+    pub(super) fn are_links_full(&mut self) -> bool {
+        if self.has_long_answers {
+            let heard = (0..self.links.len()).filter(|link| self.is_up(*link));
+            let bytes: usize = heard.map(|link| self.links[link].outbox.waiting_reply_bytes()).sum();
+            self.has_long_answers = bytes > self.reply_bytes_max;
+        }
+        self.has_long_answers
     }
 
     /// The link that `socket` belongs to.

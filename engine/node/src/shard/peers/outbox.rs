@@ -31,7 +31,7 @@ const ANSWER_GRACE: Duration = Duration::from_secs(1);
 const FRAME_CALL_BYTES_MAX: usize = 512 << 10;
 
 /// An answer up to this size is kept even beyond the limit on waiting answers.
-const SMALL_REPLY_BYTES: usize = 4 << 10;
+pub(super) const SMALL_REPLY_BYTES: usize = 4 << 10;
 
 /// A frame with this many bytes of answers shows that more may be queued behind it.
 const FULL_FRAME_BYTES: usize = FRAME_CALL_BYTES_MAX / 2;
@@ -169,8 +169,8 @@ impl Outbox {
 
     /// Queues the answer to a request of the peer. `takes_pieces`: the peer knows long answers.
     ///
-    /// The peer's connections ask for no more than a node can hold. An answer beyond that becomes
-    /// [`Outcome::Unknown`], so that a peer that takes nothing cannot use up the memory.
+    /// The groups pause long before the outbox is full, unless the peer is silent. An answer without room
+    /// becomes [`Outcome::Unknown`], so that such a peer cannot use up the memory.
     pub(crate) fn reply(
         &mut self,
         sequence: u64,
@@ -189,7 +189,7 @@ impl Outbox {
         self.reply_bytes.extend_from_slice(bytes);
     }
 
-    fn waiting_reply_bytes(&self) -> usize {
+    pub(super) fn waiting_reply_bytes(&self) -> usize {
         self.reply_bytes.len() - self.framed_reply_bytes + self.leaving.bytes()
     }
 

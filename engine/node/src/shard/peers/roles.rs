@@ -86,7 +86,8 @@ impl Peers {
         self.outboxes += 1;
         let mut start = self.seed >> 2; // older frames use the highest bit
         runtime::mutant!("request.numbers_repeat" => start = 0);
-        let outbox = Outbox::new(start ^ (self.outboxes << OUTBOX_SHIFT), self.reply_bytes_max);
+        let ceiling = crate::options::budget::unread_bytes_ceiling(self.reply_bytes_max);
+        let outbox = Outbox::new(start ^ (self.outboxes << OUTBOX_SHIFT), ceiling);
         PeerLink {
             peer,
             dialing: None,

@@ -9,7 +9,11 @@
 //! - A *window* follows the number of requests that the clients have had under way. It keeps a sudden burst,
 //!   whose sizes no answer has shown yet, from going out all at once.
 //!
-//! Slow readers are closed if they keep the queue waiting. Other clients are closed only as a last resort.
+//! The answers can still be longer than expected. The shard is then *full*, and the node's groups
+//! [pause](node::directory::ReplyBacklog) until its clients have read.
+//!
+//! Slow readers are closed if they keep the queue or the groups waiting. Other clients are closed only as a
+//! last resort.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -77,6 +81,14 @@ impl Reservation {
         ahead.saturating_sub(usize::from(replies.waiting_bytes() > 0)).min(self.count)
     }
 
+    /// Whether a group still owes the answer to one of the requests. Unlike [`Reservation::open`] it is exact.
+    fn awaits_answer(&self, replies: &ReplyQueue) -> bool {
+        let reads = replies.speculative();
+        // A read that waits for its retry is not under way.
+        let end = reads.replies().next().filter(|_| reads.is_retrying()).unwrap_or(self.before);
+        (replies.first()..end.min(replies.next())).any(|reply| replies.is_open(reply))
+    }
+
     /// Ends the reservations from the reply `number` on.
     pub(crate) fn end_at(&mut self, number: u64) {
         self.before = self.before.min(number);
@@ -103,6 +115,8 @@ pub(crate) struct ReplyRoom {
     peak: usize,
     /// The connections that wait for room, oldest first. Some may have closed.
     queue: VecDeque<SocketId>,
+    /// The shard counts as full in the node's backlog.
+    is_full: bool,
 }
 
 impl ReplyRoom {
@@ -117,6 +131,7 @@ impl ReplyRoom {
             used: 0,
             peak: 0,
             queue,
+            is_full: false,
         };
         room.set_window(0);
         room.measure(Usage::default());
@@ -227,7 +242,7 @@ impl ReplyRoom {
     fn take(&mut self, reservation: &mut Reservation, count: usize) -> bool {
         let is_granted = reservation.place == Place::Granted;
         let count = count.saturating_sub(usize::from(is_granted));
-        let fits = count <= self.left || runtime::mutant!("replies.room_ignored");
+        let fits = count <= self.left;
         if fits {
             (self.left, self.used) = (self.left.saturating_sub(count), self.used + count);
             if is_granted {
@@ -242,12 +257,27 @@ impl Clients {
     /// Ends a turn: keeps the unread bytes below the ceiling, and gives the room that is left to the queue.
     #[inline]
     pub(crate) fn share_reply_room(&mut self, actions: &mut Vec<Action>) {
-        if self.usage.unread_bytes > self.connections.reply_room.bytes_max {
+        let room = &self.connections.reply_room;
+        if self.usage.unread_bytes > room.bytes_max || room.is_full {
             self.close_for_memory(actions);
+            self.review_backlog();
         }
         self.connections.reply_room.measure(self.usage);
         if !self.connections.reply_room.queue.is_empty() {
             self.grant_reply_room();
+        }
+    }
+
+    /// Has the groups pause while the replies that are being sent exceed the limit, and more may come. The
+    /// bytes of an idle connection do not count: they wait for an answer, which a pause would hold up.
+    #[cold]
+    fn review_backlog(&mut self) {
+        let sent = self.connections.iter().filter(|client| !client.sender.is_idle()).map(|it| it.counted);
+        let bytes: usize = sent.map(|usage| usage.unread_bytes.saturating_sub(usage.message_bytes)).sum();
+        let is_full = bytes > self.connections.reply_room.bytes_max
+            && self.connections.iter().any(|client| client.reservation.awaits_answer(&client.replies));
+        if is_full != std::mem::replace(&mut self.connections.reply_room.is_full, is_full) {
+            self.directory.reply_backlog.count_shard(is_full);
         }
     }
 
@@ -268,8 +298,8 @@ impl Clients {
         }
     }
 
-    /// The last resort, for bytes that no queue has held back: messages, and answers far longer than
-    /// expected.
+    /// The last resort, for bytes that neither the queue nor a pause holds back: messages, and answers that
+    /// were made already.
     #[cold]
     fn close_for_memory(&mut self, actions: &mut Vec<Action>) {
         let (limit, ceiling) = (self.connections.reply_room.bytes_max, self.connections.reply_room.ceiling());
@@ -286,7 +316,8 @@ impl Clients {
     /// Closes slow readers if other clients wait for their room. Half of the room is left to them.
     pub(crate) fn close_slow_readers(&mut self, actions: &mut Vec<Action>) {
         let room = &self.connections.reply_room;
-        if !room.queue.is_empty() && room.fitting(self.usage.unread_bytes) <= self.usage.reservations {
+        let lacks_room = room.fitting(self.usage.unread_bytes) <= self.usage.reservations;
+        if room.is_full || lacks_room && !room.queue.is_empty() {
             let held =
                 |client: &Connection| if client.sender.is_slow() { client.counted.unread_bytes } else { 0 };
             let why = "it reads its replies slowly, and other clients wait for their memory";

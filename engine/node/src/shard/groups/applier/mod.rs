@@ -27,6 +27,9 @@ use crate::shard::turn::Turn;
 /// The most rounds that a replica applies in series within one turn.
 const ROUNDS_PER_TURN_MAX: u32 = 8;
 
+/// How often a paused group looks whether its answers have left. No other shard would wake it.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// Runs the applications of a shard's replicas. It borrows all that applying may reach.
 pub(crate) struct Applier<'t, D: Disk> {
     pub(crate) turn: &'t mut Turn,
@@ -48,7 +51,9 @@ impl<D: Disk> Applier<'_, D> {
             for number in dirty.iter().copied() {
                 let replica = &mut self.groups.replicas[number];
                 self.groups.dirty.release(number);
+                let is_paused = self.turn.pauses(replica.group());
                 if replica.begin_applying()
+                    && !is_paused
                     && held_replica != Some(number)
                     && (replica.group().0 == 0 || !self.turn.directory.machine.is_in_doubt())
                 {
@@ -57,6 +62,9 @@ impl<D: Disk> Applier<'_, D> {
                     replica.serve_passing(&mut self.turn.answers);
                 }
                 self.follow_applying(number, are_memtables_full);
+                if is_paused {
+                    self.await_readers(number);
+                }
             }
             self.turn.health().does(Doing::Turn);
             self.offer_eviction(dirty.iter().copied());
@@ -75,6 +83,15 @@ impl<D: Disk> Applier<'_, D> {
             self.log.start_loads(self.groups.waiting.iter().copied().any(is_urgent), is_urgent);
         }
         bytes
+    }
+
+    /// Has a paused replica visited again soon. The pause counts as long work: a pop that timed out now would
+    /// lose its element.
+    #[cold]
+    fn await_readers(&mut self, number: usize) {
+        self.note_work(number, self.turn.now);
+        self.groups.mark_dirty(number);
+        self.turn.wake_by(self.turn.now + PAUSE_CHECK_INTERVAL);
     }
 
     /// Tells replicas the facts of their node.

@@ -31,6 +31,11 @@ impl<D: Disk> Intake<'_, D> {
             replica.await_log();
             return 0;
         }
+        // A decision makes its answers at once.
+        if self.turn.pauses(replica.group()) {
+            self.groups.lacked_room = true;
+            return 0;
+        }
         let is_disk_full = replica.is_out_of_room(self.log);
         let has_room = is_disk_full || self.log.takes_entries();
         let Some(unix_ms) =

@@ -207,7 +207,7 @@ impl Replica {
                 self.pass_entry(&entry, fate, answers);
             }
             applied = entry.id.index;
-            if answers.arena_bytes() >= arena_bytes_max {
+            if answers.arena_bytes() >= arena_bytes_max || answers.are_full() {
                 return false;
             }
             if pulse::counted() >= measure_at {
