@@ -15,8 +15,12 @@ pub(super) const LONG_US: u64 = 3_200_000;
 
 /// Three nodes on which a thousand elements take seconds.
 fn three_slow(random: &mut Rng, trace: Trace) -> Script {
+    three_slow_with(random, trace, super::profile::DEADLINE_US)
+}
+
+fn three_slow_with(random: &mut Rng, trace: Trace, deadline_us: u64) -> Script {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| {
-        (profile.work_unit_us, profile.links.lost_per_mille) = (200, 0);
+        (profile.work_unit_us, profile.links.lost_per_mille, profile.deadline_us) = (200, 0, deadline_us);
     });
     (0..3).for_each(|machine| script.until_done(machine, "HDEL h f"));
     script.until_done(0, "CONFIG SET busy-reply-threshold 60000");
@@ -146,29 +150,33 @@ pub fn a_script_that_is_cut_short_changes_nothing(mut random: Rng, trace: Trace)
     script.end();
 }
 
-/// A script is killed, and its leader is replaced before it can answer. The next leader does not run the
-/// script.
+/// A script is killed, and its leader is replaced while it runs the next script, before it has answered. The
+/// next leader runs only that second script.
 pub fn a_killed_script_stays_dead(mut random: Rng, trace: Trace) {
-    let mut script = three_slow(&mut random, trace);
+    // With the usual deadline the requests may time out before the next leader is there.
+    let mut script = three_slow_with(&mut random, trace, 20_000_000);
     for is_at_leader in [false, true] {
         script.pass(8_000_000); // the group has gone to its preferred leader
         let leader = script.leader().expect("the group is calm");
         let own = if is_at_leader { leader } else { (leader + random.usize(1..3)) % 3 };
-        script.send(own, &["EVAL \"while true do end\" 0".to_owned()]);
+        script.send_aside(own, "EVAL \"while true do end\" 0");
         script.pass(500_000);
-        script.claim(is_busy(&script.world, leader), "the script runs");
+        script.send(own, &["EVAL \"for i=1,200 do redis.call('exists','k'..i) end return 7\" 0".to_owned()]);
+        script.pass(100_000);
         script.send_aside(own, "SCRIPT KILL");
-        script.world.run_while(script.now_us() + LONG_US, |world| is_busy(world, leader));
+        script.pass(200_000);
+        script.claim(is_busy(&script.world, leader) && !script.has_reply(), "the second script runs");
         script.cut(&[leader]);
         let (others, until_us) = ([1, 2].map(|step| (leader + step) % 3), script.now_us() + LONG_US);
         script.world.run_while(until_us, |world| !others.iter().any(|other| leads(world, *other)));
         script.heal();
-        script.pass(LONG_US);
+        script.pass(3 * LONG_US);
         let runs = (0..3).any(|machine| is_busy(&script.world, machine));
         script.claim(!runs, "the killed script runs again");
         // A node that was cut off for too long closes the connection instead.
         let replies = script.replies(usize::from(script.is_connected()));
-        script.claim(replies.iter().all(|reply| reply.error_code().is_some()), &format!("{replies:?}"));
+        let is_served = replies == [Value::Integer(7)] || is_at_leader && replies.is_empty();
+        script.claim(is_served, &format!("the second script gets {replies:?}"));
     }
     script.end();
 }

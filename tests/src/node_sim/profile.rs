@@ -192,7 +192,7 @@ const SLOW: Timing = Timing { read_us: 4_000, write_us: 5_000, sync_us: 10_000 }
 /// How long a client waits for an answer that it really wants: well over the server's own deadline.
 pub const PATIENCE_US: u64 = 6_000_000;
 /// The default of `--deadline`.
-const DEADLINE_US: u64 = 2_000_000;
+pub(super) const DEADLINE_US: u64 = 2_000_000;
 
 /// Sets apart the chance of what came later.
 const LATER: u64 = 0x6c61_7465_7221_0001;

@@ -331,10 +331,9 @@ impl Host<'_> {
         self.groups.number_of(group).into_iter().for_each(|number| self.groups.mark_dirty(number));
     }
 
-    /// Ends the scripts that run on this shard, and counts them. A script that may have been killed and whose
-    /// leader then changes is not retried, and gets `answer`.
+    /// Ends the scripts that run on this shard, and counts them. A killed script whose leader then changes is
+    /// not retried, and gets `answer`.
     pub fn kill_scripts(&mut self, answer: &[u8]) -> u64 {
-        self.groups.note_kill(self.turn, answer);
-        self.groups.kill_scripts() + self.turn.kill_scripts()
+        self.groups.kill_scripts(self.turn, self.peers, answer) + self.turn.kill_scripts()
     }
 }

@@ -191,6 +191,7 @@ impl<D: Disk> Shard<D> {
                 peers.wait_for_long_work(turn);
                 self.applier().handle_busy_leader(group);
             }
+            Question::Killed { group, sequence, answer } => groups.hear_kill(group, sequence, answer),
             Question::Handover(handover) => groups.inherit(handover),
             Question::Report(report) => groups.balancer.hear(turn.now, from, report),
             Question::Bulletins(all) => {

@@ -250,6 +250,7 @@ pub(crate) enum Topic {
     Files,
     BackupGoesOn,
     Setup,
+    Killed,
 }
 
 /// The answer to a [`Call`], or a piece of it.

@@ -615,13 +615,6 @@ impl Groups {
         !self.busy.is_empty()
     }
 
-    /// Ends the scripts that run on this shard, and counts them.
-    pub(super) fn kill_scripts(&mut self) -> u64 {
-        let Groups { busy, replicas, .. } = self;
-        let kill = |number: &usize| replicas[*number].kill_script();
-        busy.iter().map(kill).map(u64::from).sum()
-    }
-
     /// The members have changed, and with them the preferred leaders.
     pub(super) fn review_leaders(&mut self) {
         self.preferences.are_outdated = true;

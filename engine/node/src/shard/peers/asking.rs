@@ -53,6 +53,18 @@ impl Peers {
         }
     }
 
+    /// Tells a node that the script of its request `sequence` is killed, and which answer that stands for.
+    pub(in crate::shard) fn tell_killed(
+        &mut self,
+        now: Time,
+        (node, group): (NodeId, GroupId),
+        sequence: u64,
+        answer: &[u8],
+    ) {
+        let news = [&group.0.to_le_bytes()[..], &sequence.to_le_bytes(), answer].concat();
+        self.tell(now, (node, group), Topic::Killed, &news);
+    }
+
     /// Gives the next leader of a group what this one passes on.
     pub(in crate::shard) fn hand_over(&mut self, now: Time, to: NodeId, handover: &Handover) {
         let mut news = Vec::new();

@@ -36,6 +36,12 @@ pub(in crate::shard) enum Question<'a> {
         version: u64,
         stored: &'a [u8],
     },
+    /// The leader of a group has killed the script of this node's request `sequence`.
+    Killed {
+        group: GroupId,
+        sequence: u64,
+        answer: &'a [u8],
+    },
 }
 
 impl Question<'_> {
@@ -61,6 +67,9 @@ impl Question<'_> {
             Topic::Files => Question::Files(FilesRequest::read(fields, reply_to)?),
             Topic::BackupGoesOn => Question::BackupGoesOn,
             Topic::Setup => Question::Setup { version: fields.u64()?, stored: fields.0 },
+            Topic::Killed => {
+                Question::Killed { group: GroupId(fields.u32()?), sequence: fields.u64()?, answer: fields.0 }
+            }
         })
     }
 }

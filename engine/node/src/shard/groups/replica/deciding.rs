@@ -1,5 +1,7 @@
 //! Has a leader's machine decide commands, and proposes what they write.
 
+use std::rc::Rc;
+
 use raft::{EntryId, Time};
 use raftlog::Log;
 use runtime::{Disk, pulse};
@@ -13,7 +15,7 @@ use super::states::TaskState;
 use super::task::{Decision, Ended, Undecided, Void};
 use crate::app::{Ahead, Decided, Matter, PREFETCHED_MAX};
 use crate::base::health::Doing;
-use crate::request::{Kind, Offer, RequestHead, encoded, offers};
+use crate::request::{Kind, Offer, ReplyTo, RequestHead, encoded, offers};
 use crate::shard::answers::WALK_BLOCKS;
 use crate::shard::turn::Turn;
 
@@ -69,11 +71,30 @@ impl Replica {
             return None;
         }
         let (last, is_killed) = (EntryId::new(term, last), killed == Some(0));
-        let mut undecided = Undecided { last, unix_ms, commands, are_forwarded, may_span, is_killed };
-        if is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
-            undecided = self.begin_deciding_round(turn, number, undecided)?;
+        let undecided = Undecided { last, unix_ms, commands, are_forwarded, may_span, is_killed };
+        let undecided = match is_bundle_of_scripts(requests[0]) && self.machine.has_bundles() {
+            true => self.begin_deciding_round(turn, number, undecided),
+            false => Some(undecided),
+        };
+        let decision = undecided.and_then(|undecided| self.start_deciding(turn, undecided));
+        if decision.is_none() {
+            let heads = requests.iter().map(|(head, _)| head).filter(|head| head.kind != Kind::Read);
+            self.decisions.askers.clear();
+            self.decisions.askers.extend(heads.map(|head| head.reply_to));
         }
-        self.start_deciding(turn, undecided)
+        decision
+    }
+
+    /// The requests that a kill ends: the one whose script the paused task runs, if that `is_killed`, or the
+    /// bundles of a deciding round, whose workers do not tell what they run.
+    pub(crate) fn killed_requests(&self, is_killed: bool) -> &[ReplyTo] {
+        let begun = self.decisions.begun.get();
+        let places = match &self.round {
+            Some(round) if round.undecided.is_some() => 0..round.bundles.len(),
+            _ if is_killed => begun.saturating_sub(1)..begun,
+            _ => 0..0,
+        };
+        self.decisions.askers.get(places).unwrap_or_default()
     }
 
     /// Has the machine decide in a task. `None`: that has paused.
@@ -82,7 +103,8 @@ impl Replica {
         let EntryId { term, index: last } = last;
         let (doing, group, proposed) = (Doing::Deciding(self.group), self.group, self.decisions.proposed);
         turn.health().does(doing);
-        let began = turn.read_clock();
+        let (began, begun) = (turn.read_clock(), Rc::clone(&self.decisions.begun));
+        begun.set(0);
         let ended = self.start_task(turn.answers.lookups(), doing, move |worker, lookups| {
             if is_killed {
                 pulse::kill_next();
@@ -97,6 +119,7 @@ impl Replica {
                             .inspect(|next| machine.look_ahead(Ahead::Caches(&mut next.clone())))
                             .flatten()
                             .take_while(|_| pulse::counted() < until)
+                            .inspect(|_| begun.set(begun.get() + 1))
                             .inspect(|_| misses.extend(may_miss.then(|| lookups.misses())));
                     machine.decide(
                         unix_ms,

@@ -1,12 +1,15 @@
 //! The answers of decided commands. They are known when the command is proposed, and leave when it is
 //! applied.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use raft::{EntryId, Term};
 
 use super::metadata::Unlogged;
 use super::task::Decision;
+use crate::request::ReplyTo;
 
 /// The answer of a decided command, and the command's entry.
 pub(crate) struct Answer {
@@ -39,6 +42,10 @@ pub(crate) struct Decisions {
     pub(crate) gathered: usize,
     /// A request waits until the whole log is applied.
     pub(crate) is_awaited: bool,
+    /// The askers of the last commands whose decision has had to wait.
+    pub(crate) askers: Vec<ReplyTo>,
+    /// The number of commands that the deciding task has begun.
+    pub(crate) begun: Rc<Cell<usize>>,
     /// The result of a task that has ended in this turn. Its requests are held, and take it when they are offered.
     pub(crate) ready: Option<Box<Decision>>,
 }

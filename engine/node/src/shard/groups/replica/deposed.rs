@@ -16,6 +16,7 @@ impl Replica {
     pub(crate) fn stepped_down<D: Disk>(&mut self, router: &mut Router, log: &Log<D>) {
         self.time.entry.index = Index::ZERO; // that entry may never be applied
         self.decisions.unlogged.clear();
+        router.outdate_kills();
         self.hold_waiting(router);
         self.leader = None;
         self.keep_entries(log);

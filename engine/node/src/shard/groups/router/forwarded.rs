@@ -460,6 +460,11 @@ impl Forwarded {
         self.forget_ended();
     }
 
+    /// The heads of all requests, oldest first.
+    pub(super) fn heads(&self) -> impl Iterator<Item = &RequestHead> {
+        self.list.iter().map(|open| &open.head)
+    }
+
     /// The head of a request that has no outcome yet.
     pub(crate) fn open_head(&self, place: usize) -> Option<RequestHead> {
         let Open { head, state, .. } = self.list[place];

@@ -13,7 +13,6 @@ mod kills;
 mod writers;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{EntryId, NodeId, Time};
@@ -58,7 +57,7 @@ pub(crate) struct Router {
     backoff: Option<(NodeId, Time)>,
     guest: Option<Box<Guest>>,
     writers: Writers,
-    kill: Option<Kill>,
+    kills: Vec<Kill>,
     /// No request times out before the first, because the group does long work; nor before the second, because it makes progress.
     works_until: Time,
     flows_until: Time,
@@ -83,14 +82,13 @@ pub(crate) enum Gate {
     AwaitsOwnWrites,
 }
 
-/// The last kill of scripts that has found requests of a router at a leader.
+/// A request whose script a leader has killed.
 struct Kill {
-    /// The leader that had the requests. `None`: it was this node, which has been deposed.
+    /// The leader that had the request. `None`: it was this node, which has been deposed.
     leader: Option<Target>,
-    /// The latest deadline of a request that was made before the kill.
-    deadline: Time,
-    /// The answer of a killed script.
-    answer: Arc<[u8]>,
+    to: ReplyTo,
+    /// The answer that the request gets in place of a retry.
+    answer: Vec<u8>,
 }
 
 impl Router {
