@@ -20,6 +20,7 @@ pub(super) const ROWS: &[Row] = &[
     row("bitcount", -2, "readonly", "RO access")
         .since("2.6.0", "How many bits are set")
         .mark(Mark::ReadsLinearly)
+        .short()
         .work(23, Light, bit_count),
     row("bitop", -4, "write denyoom", "OW update; RO access")
         .on(Keys::BEHIND_ONE)
@@ -28,8 +29,9 @@ pub(super) const ROWS: &[Row] = &[
     row("bitpos", -3, "readonly", "RO access")
         .since("2.8.7", "Where the first set or clear bit is")
         .mark(Mark::ReadsLinearly)
+        .short()
         .work(27, Light, bit_pos),
-    row("getbit", 3, "readonly fast", "RO access").since("2.2.0", "One bit").work(28, Light, get_bit),
+    row("getbit", 3, "readonly fast", "RO access").since("2.2.0", "One bit").short().work(28, Light, get_bit),
     row("setbit", 4, "write denyoom", "RW access update")
         .since("2.2.0", "Sets or clears a bit and answers what it was")
         .short()

@@ -24,6 +24,7 @@ const FLUSHES: &str = "request_policy:all_shards response_policy:all_succeeded";
 pub(super) const ROWS: &[Row] = &[
     Row::new("dbsize", 1, |ask| on_all(ask, Gather::sum))
         .flags("readonly fast")
+        .short()
         .hints("@keyspace", "request_policy:all_shards response_policy:agg_sum")
         .about("server", "1.0.0", "How many keys there are")
         .work(51, Unknown, |job| {

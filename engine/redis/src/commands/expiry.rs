@@ -22,6 +22,7 @@ const fn sets(name: &'static str, since: &'static str, summary: &'static str) ->
 const fn tells(name: &'static str, tips: &'static str, since: &'static str, summary: &'static str) -> Row {
     super::on_key(name, 2, "readonly fast", "RO access")
         .hints("@keyspace", tips)
+        .short()
         .about("generic", since, summary)
 }
 

@@ -26,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
         .on_field()
         .short()
         .work(64, Light, remove),
-    row("hexists", 3, READS_FAST, "RO").since("2.0.0", "Whether a hash has a field").on_field().work(
+    row("hexists", 3, READS_FAST, "RO").since("2.0.0", "Whether a hash has a field").on_field().short().work(
         65,
         Light,
         |job| get(job, |found, out| count(out, found.is_some().into())),
@@ -55,7 +55,7 @@ pub(super) const ROWS: &[Row] = &[
         .since("2.0.0", "All fields")
         .mark(Mark::ReadsLinearly)
         .work(70, Shows, |job| all(job, b'*', write_field)),
-    row("hlen", 2, READS_FAST, "RO").since("2.0.0", "How many fields a hash has").work(
+    row("hlen", 2, READS_FAST, "RO").since("2.0.0", "How many fields a hash has").short().work(
         71,
         Light,
         length::<Hash>,
@@ -92,11 +92,11 @@ pub(super) const ROWS: &[Row] = &[
         .short()
         .on_field()
         .work(77, Light, set_new),
-    row("hstrlen", 3, READS_FAST, "RO").since("3.2.0", "The length of a field's value").on_field().work(
-        78,
-        Light,
-        |job| get(job, |found, out| count(out, found.map_or(0, <[u8]>::len))),
-    ),
+    row("hstrlen", 3, READS_FAST, "RO")
+        .since("3.2.0", "The length of a field's value")
+        .on_field()
+        .short()
+        .work(78, Light, |job| get(job, |found, out| count(out, found.map_or(0, <[u8]>::len)))),
     row("hvals", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("2.0.0", "All values")

@@ -54,6 +54,7 @@ pub(super) const ROWS: &[Row] = &[
         .work(31, Light, del),
     on_many("exists", "readonly fast", "RO")
         .since("1.0.0", "How many of the keys exist")
+        .short()
         .work(32, Light, exists),
     Row::new("move", 3, on_two_databases)
         .flags("write fast")
@@ -99,10 +100,12 @@ pub(super) const ROWS: &[Row] = &[
         }),
     on_many("touch", "readonly fast", "RO")
         .since("3.2.1", "How many of the keys exist")
+        .short()
         .work(47, Light, exists),
     super::on_key("type", 2, "readonly fast", "RO")
         .hints("@keyspace", "")
         .about("generic", "1.0.0", "The type of a key")
+        .short()
         .work(49, Light, |job| {
             let (db, key) = (job.db, job.key(1)?);
             let (keys, out) = job.read()?;

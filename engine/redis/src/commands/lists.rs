@@ -77,7 +77,7 @@ pub(super) const ROWS: &[Row] =
         row("linsert", 5, GROWS, "RW insert")
             .since("2.2.0", "Inserts next to an element")
             .work(86, Light, insert),
-        row("llen", 2, READS_FAST, "RO").since("1.0.0", "The length of a list").work(
+        row("llen", 2, READS_FAST, "RO").since("1.0.0", "The length of a list").short().work(
             87,
             Light,
             length::<List>,

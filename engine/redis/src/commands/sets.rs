@@ -38,7 +38,7 @@ pub(super) const ROWS: &[Row] = &[
         .no_op(no_ops::add_members)
         .short()
         .work(102, Light, |job| change(job, Set::add)),
-    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").work(
+    row("scard", 2, READS_FAST, "RO").since("1.0.0", "How many members a set has").short().work(
         103,
         Light,
         length::<Set>,
@@ -50,14 +50,15 @@ pub(super) const ROWS: &[Row] = &[
     row("sintercard", -3, "readonly movablekeys", "RO access")
         .on(Keys::COUNTED_FIRST)
         .since("7.0.0", "How many members all sets have")
+        .short()
         .work(107, Light, count_common),
     stores("sinterstore", "Stores the intersection of sets")
         .work(108, Stores(0), |job| store(job, intersection)),
-    row("sismember", 3, READS_FAST, "RO").since("1.0.0", "Whether a set has a member").on_field().work(
-        109,
-        Light,
-        |job| contains(job, false),
-    ),
+    row("sismember", 3, READS_FAST, "RO")
+        .since("1.0.0", "Whether a set has a member")
+        .on_field()
+        .short()
+        .work(109, Light, |job| contains(job, false)),
     row("smembers", 2, READS, "RO access")
         .tips(UNORDERED)
         .since("1.0.0", "All members")

@@ -132,6 +132,7 @@ pub(super) const ROWS: &[Row] = &[
         }),
     row("strlen", 2, "readonly fast", "RO")
         .since("2.2.0", "The length of the value of a key")
+        .short()
         .work(21, Light, str_len)
         .plain(|args| Some(Command::StrLen { key: args[1] })),
     row("substr", 4, "readonly", "RO access")

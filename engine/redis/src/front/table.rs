@@ -201,6 +201,11 @@ pub fn find_in(view: &dyn ClusterView, name: &[u8]) -> Option<&'static Row> {
     find(name).or_else(|| view.own_commands().iter().find(|row| is(name, row.name)))
 }
 
+/// Whether the reply to a request is always a status, a number or an error. That holds for some reads too.
+pub fn has_short_reply(row: &Row, args: &[&[u8]]) -> bool {
+    (row.has_short_reply)(args)
+}
+
 /// What is known of a command's reply before it is planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyClass {

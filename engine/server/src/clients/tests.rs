@@ -576,7 +576,7 @@ impl Fixture {
         fixture
     }
 
-    /// Has a new client on each of these slots send the commands, and returns the turn's requests.
+    /// Sends the commands from a new client on each of these slots, and returns the turn's requests.
     fn burst(&mut self, slots: std::ops::Range<u32>, commands: &[u8]) -> Vec<RequestHead> {
         for socket in slots.map(|slot| SocketId::simulated(slot, 1)) {
             self.accept(socket);
@@ -642,6 +642,17 @@ fn short_replies_widen_the_window_and_so_does_a_group_that_is_silent() {
     fixture.read_all(&[]);
     fixture.pass_second(&[]);
     assert_eq!(fixture.plan().len(), 3);
+}
+
+#[test]
+fn reads_that_answer_no_value_need_no_room() {
+    let mut fixture = Fixture::small();
+    let reads = fixture.burst(2..4, b"GET k\r\n");
+    reads.iter().for_each(|read| fixture.answer(read, Outcome::Done, &vec![b'+'; 10 * MIB]));
+    fixture.flush();
+    let pipeline =
+        b"EXISTS k\r\nTTL k\r\nTYPE k\r\nSTRLEN k\r\nLLEN k\r\nZSCORE k m\r\nSISMEMBER k m\r\nGET k\r\n";
+    assert_eq!(fixture.burst(4..54, pipeline).len(), 50 * 7, "only the GETs wait");
 }
 
 #[test]

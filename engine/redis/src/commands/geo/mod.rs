@@ -36,6 +36,7 @@ pub(super) const ROWS: &[Row] = &[
     row("geodist", -4, "3.2.0", "The distance between two places")
         .brief_up_to(usize::MAX)
         .on_field()
+        .short()
         .work(213, Light, distance),
     row("geohash", -2, "3.2.0", "The standard geohashes of places").brief_up_to(usize::MAX).on_field().work(
         214,

@@ -34,6 +34,7 @@ pub(super) const ROWS: &[Row] = &[
         .keys(Keys::ALL, "RW access")
         .mark(Mark::PausedAsWrite)
         .brief_up_to(1)
+        .short()
         .work(209, Light, count),
     row("pfmerge", -2, "write denyoom", "Adds HyperLogLogs to another one")
         .keys(Keys::ALL, "RW access insert; RO access")

@@ -33,7 +33,11 @@ pub(in crate::commands) const ROWS: &[Row] = &[
         .work(148, Stores(0), |job| store(job, Operation::Difference)),
     shows("zinter", "6.2.0", "The members that all sorted sets have")
         .work(149, Shows, |job| show(job, Operation::Intersection)),
-    shows("zintercard", "7.0.0", "How many members all sorted sets have").work(150, Light, count_common),
+    shows("zintercard", "7.0.0", "How many members all sorted sets have").short().work(
+        150,
+        Light,
+        count_common,
+    ),
     stores("zinterstore", "2.0.0", "Stores the intersection of sorted sets")
         .work(151, Stores(0), |job| store(job, Operation::Intersection)),
     shows("zunion", "6.2.0", "The members that any sorted set has")

@@ -61,7 +61,7 @@ pub(super) const ROWS: &[Row] = &[
         .on_scored_member()
         .short()
         .work(122, Light, |job| add(job, Adding::default())),
-    row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").work(
+    row("zcard", 2, READS_FAST, "RO").since("1.2.0", "How many members a sorted set has").short().work(
         123,
         Light,
         length::<SortedSet>,
@@ -97,6 +97,7 @@ pub(super) const ROWS: &[Row] = &[
     row("zrank", -3, READS_FAST, "RO access")
         .since("2.0.0", "How many members are lower than one")
         .on_field()
+        .short()
         .work(130, Light, |job| rank(job, Front)),
     row("zrem", -3, WRITES_FAST, "RW delete")
         .since("1.2.0", "Removes members")
@@ -106,16 +107,17 @@ pub(super) const ROWS: &[Row] = &[
     row("zrevrank", -3, READS_FAST, "RO access")
         .since("2.0.0", "How many members are higher than one")
         .on_field()
+        .short()
         .work(132, Light, |job| rank(job, Back)),
     row("zscan", -3, READS, "RO access")
         .tips(RANDOM)
         .since("2.8.0", "Goes through a sorted set")
         .work(133, Shows, scan),
-    row("zscore", 3, READS_FAST, "RO access").since("1.2.0", "The score of a member").on_field().work(
-        134,
-        Light,
-        |job| scores(job, false),
-    ),
+    row("zscore", 3, READS_FAST, "RO access")
+        .since("1.2.0", "The score of a member")
+        .on_field()
+        .short()
+        .work(134, Light, |job| scores(job, false)),
 ];
 
 /// The options of ZADD.

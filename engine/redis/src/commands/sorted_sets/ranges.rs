@@ -25,13 +25,13 @@ const fn removes(name: &'static str, since: &'static str, summary: &'static str)
 }
 
 pub(in crate::commands) const ROWS: &[Row] = &[
-    row("zcount", 4, READS_FAST, "RO access").since("2.0.0", "How many members lie between two scores").work(
-        135,
-        Light,
-        |job| measure(job, By::Score),
-    ),
+    row("zcount", 4, READS_FAST, "RO access")
+        .since("2.0.0", "How many members lie between two scores")
+        .short()
+        .work(135, Light, |job| measure(job, By::Score)),
     row("zlexcount", 4, READS_FAST, "RO access")
         .since("2.8.9", "How many members lie between two strings")
+        .short()
         .work(136, Light, |job| measure(job, By::Member)),
     shows("zrange", "1.2.0", "A range of members").work(137, Shows, |job| show(job, None)),
     shows("zrangebylex", "2.8.9", "The members between two strings")

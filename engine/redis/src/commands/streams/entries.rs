@@ -25,7 +25,7 @@ pub(in crate::commands) const ROWS: &[Row] = &[
         .since("5.0.0", "Appends an entry")
         .short()
         .work(154, MayTrim, add),
-    row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").work(
+    row("xlen", 2, READS_FAST, "RO").since("5.0.0", "The length of a stream").short().work(
         156,
         Light,
         length::<Stream>,

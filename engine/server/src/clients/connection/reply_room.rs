@@ -18,7 +18,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use redis::table::{ReplyClass, find};
+use redis::table::{ReplyClass, find, has_short_reply};
 use runtime::SocketId;
 
 use super::limits::SHARD_REQUESTS_MAX;
@@ -44,6 +44,7 @@ impl Demand {
         let Some(row) = words.first().and_then(|name| find(name)) else { return Demand::Local };
         match ReplyClass::of_row(row, words) {
             ReplyClass::Short => Demand::Short,
+            ReplyClass::Read if has_short_reply(row, words) => Demand::Short,
             ReplyClass::Read => Demand::Long,
             ReplyClass::Other if row.work.is_some() && row.subcommands.is_empty() => Demand::Long,
             ReplyClass::Other if row.name == "exec" => Demand::Long,
@@ -81,7 +82,8 @@ impl Reservation {
         ahead.saturating_sub(usize::from(replies.waiting_bytes() > 0)).min(self.count)
     }
 
-    /// Whether a group still owes the answer to one of the requests. Unlike [`Reservation::open`] it is exact.
+    /// Whether a group still owes the answer to one of the requests. [`Reservation::open`] only estimates
+    /// that.
     fn awaits_answer(&self, replies: &ReplyQueue) -> bool {
         let reads = replies.speculative();
         // A read that waits for its retry is not under way.
@@ -268,7 +270,7 @@ impl Clients {
         }
     }
 
-    /// Has the groups pause while the replies that are being sent exceed the limit, and more may come. The
+    /// Pauses the groups while the replies that are being sent exceed the limit, and more may come. The
     /// bytes of an idle connection do not count: they wait for an answer, which a pause would hold up.
     #[cold]
     fn review_backlog(&mut self) {

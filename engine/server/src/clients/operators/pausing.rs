@@ -74,7 +74,7 @@ impl Pause {
     }
 }
 
-/// Has all waiting commands planned again.
+/// Lets all waiting commands be planned again.
 fn resume_all(connections: &mut Connections) {
     for index in connections.indexes() {
         if connections.get_mut(index).is_some_and(|client| client.paused_for.take().is_some()) {

@@ -85,8 +85,8 @@ impl<D: Disk> Applier<'_, D> {
         bytes
     }
 
-    /// Has a paused replica visited again soon. The pause counts as long work: a pop that timed out now would
-    /// lose its element.
+    /// Schedules the next visit of a paused replica. The pause counts as long work: a pop that timed out now
+    /// would lose its element.
     #[cold]
     fn await_readers(&mut self, number: usize) {
         self.note_work(number, self.turn.now);
