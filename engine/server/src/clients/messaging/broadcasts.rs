@@ -113,13 +113,7 @@ impl Clients {
             );
             missing += 1;
         }
-        // The writes of a script or transaction have taken effect, so a short loss of links must not fail it.
-        let needs_quorum = reach.nodes
-            && match **what {
-                Broadcast::Publish { .. } => true,
-                Broadcast::Several(..) => self.messaging.gaps.is_in_minority,
-                _ => false,
-            };
+        let needs_quorum = reach.nodes && self.needs_quorum(what);
         let mut needed = if needs_quorum { missing } else { 0 };
         let mut unconfirmed = 0;
         if reach.nodes && self.shard == 0 {
@@ -151,6 +145,16 @@ impl Clients {
             Open { reply_to, counts, missing, needed, unconfirmed },
         );
         self.deliver(host, due);
+    }
+
+    /// Whether a broadcast fails unless a quorum of nodes confirms it. The writes of a script or transaction
+    /// have taken effect, so a short loss of links must not fail its messages.
+    fn needs_quorum(&self, what: &Broadcast) -> bool {
+        match what {
+            Broadcast::Publish { .. } => true,
+            Broadcast::Several(..) => self.messaging.gaps.is_in_minority,
+            _ => false,
+        }
     }
 
     /// Gives this shard's subscribers the messages whose rank has come, and confirms them.
