@@ -1481,6 +1481,11 @@ fn transactions_of_a_growing_map_span_its_ranges() {
 }
 
 #[test]
+fn a_split_of_a_growing_map_is_cancelled_on_full_disks() {
+    on_many_seeds(growing::a_split_is_cancelled_on_full_disks);
+}
+
+#[test]
 fn locks_of_a_growing_map_guard_other_ranges() {
     on_many_seeds(growing::locks_guard_other_ranges);
 }

@@ -142,7 +142,8 @@ pub struct File {
 
 /// Why a directory cannot be read as a backup.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CatalogError {
+#[doc(hidden)]
+pub enum CatalogError {
     /// The directory is not a backup, or the backup was not finished.
     #[error("{} is no backup: there is no {FILE_NAME} in it, which is written last", .0.display())]
     Missing(PathBuf),
@@ -213,7 +214,7 @@ impl Catalog {
     ///
     /// # Errors
     /// [`CatalogError`].
-    pub(super) fn read(dir: &Path) -> Result<Catalog, CatalogError> {
+    pub fn read(dir: &Path) -> Result<Catalog, CatalogError> {
         let path = dir.join(FILE_NAME);
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => CatalogError::Missing(dir.to_owned()),

@@ -584,3 +584,57 @@ pub fn an_id_of_a_starting_node_stays_used(mut random: Rng, trace: Trace) {
     programs.script.heal();
     programs.end();
 }
+
+/// The disks of a quorum fill up as a split begins. It is cancelled all the same, and no key is lost.
+pub fn a_split_is_cancelled_on_full_disks(mut random: Rng, trace: Trace) {
+    const KEYS: u8 = 100;
+    let by_files = random.bool();
+    let mut programs = Programs::of(Script::begin(random.fork(), trace, 3, |profile| {
+        (profile.links.lost_per_mille, profile.segment_bytes) = (0, 256 << 10);
+        (profile.program, profile.shards, profile.extracts_all) = (Some(MAP), 2, by_files);
+    }));
+    // Repeats an order until the table is as wanted.
+    let order = |programs: &mut Programs, what, change, is_done: fn(bool, usize) -> bool| {
+        let command = Command::Table(change);
+        programs.find(what, |programs| {
+            let table = programs.script.world.table()?;
+            let has_ended = is_done(table.order.is_some(), table.key_ranges().count());
+            if !has_ended {
+                ringraft::simulation::order(programs.script.world.machines[0].running()?, &command);
+            }
+            has_ended.then_some(())
+        });
+    };
+    let split = || TableChange::SplitAtKey { key: vec![KEYS / 2], shards: 2 };
+    let claim_keys = |programs: &mut Programs| {
+        let map = Map::new(programs.group(0));
+        let all = programs.find("the keys", |programs| programs.finish(0, map.page("".., 999)).ok());
+        require!(all.len() == usize::from(KEYS), CHECK, "{} keys are left", all.len());
+    };
+
+    order(&mut programs, "a growing map", TableChange::Grow, |_, ranges| ranges == 1);
+    let map = Map::new(programs.group(0));
+    for key in 0..KEYS {
+        programs.find("a put", |programs| programs.finish(0, map.put([key], [key; 7000])).ok());
+    }
+    order(&mut programs, "the split's order", split(), |is_moving, _| is_moving);
+    let delay_us = random.u64(..3) * 10_000;
+    programs.pass(delay_us);
+    let (first, count, machines) =
+        (random.usize(..NODES), random.usize(2..=NODES), &programs.script.world.machines);
+    let full = Vec::from_iter((first..first + count).flat_map(|at| machines[at % NODES].disks.clone()));
+    full.iter().for_each(|disk| disk.set_capacity(Some(disk.used_bytes())));
+    programs.pass(random.u64(1_000_000..8_000_000));
+    order(&mut programs, "the cancellation", TableChange::Cancel { from: GroupId(1) }, |is_moving, _| {
+        !is_moving
+    });
+    let ranges = programs.script.world.table().map(|table| table.key_ranges().count());
+    require!(ranges == Some(1) || delay_us > 0, CHECK, "the split has ended before it was cancelled");
+    claim_keys(&mut programs);
+
+    full.iter().for_each(|disk| disk.set_capacity(None));
+    order(&mut programs, "a split", split(), |is_moving, ranges| !is_moving && ranges == 2);
+    claim_keys(&mut programs);
+    programs.pass(3_000_000);
+    programs.end();
+}
