@@ -676,24 +676,55 @@ fn slow_readers_are_closed_only_when_others_wait_and_short_commands_never_wait()
     assert_eq!(fixture.plan().len(), 1);
 }
 
+impl Fixture {
+    /// A small shard with three pops, of which the first have replies of these sizes under way.
+    fn with_replies(mibs: &[usize]) -> (Fixture, Vec<SocketId>) {
+        let mut fixture = Fixture::small();
+        let pops = fixture.burst(2..5, b"LPOP jobs\r\n");
+        for (pop, mib) in pops.iter().zip(mibs) {
+            fixture.answer(pop, Outcome::Done, &vec![b'+'; mib * MIB]);
+        }
+        fixture.flush();
+        (fixture, pops.iter().map(socket_of).collect())
+    }
+
+    fn pauses_groups(&self) -> bool {
+        self.clients.directory.reply_backlog.has_full_shard()
+    }
+
+    /// Lets seconds pass, in which each of these clients reads 1 MiB a second. Returns after which of them
+    /// the groups were paused.
+    fn trickle(&mut self, sockets: &[SocketId], seconds: u64) -> Vec<bool> {
+        let pass = |second: u64| {
+            self.now = self.now + Duration::from_secs(1);
+            self.clients.begin_turn(self.now);
+            sockets.iter().for_each(|socket| self.clients.on_taken(self.now, *socket, second << 20));
+            self.clients.tick(&mut self.actions);
+            self.flush();
+            self.pauses_groups()
+        };
+        (1..=seconds).map(pass).collect()
+    }
+}
+
 #[test]
 fn the_groups_pause_while_replies_exceed_the_limit_and_more_are_awaited() {
-    let mut fixture = Fixture::small();
-    let is_full = |fixture: &Fixture| fixture.clients.directory.reply_backlog.has_full_shard();
-    let pops = fixture.burst(2..5, b"LPOP jobs\r\n");
-    let stuck = Vec::from_iter(pops[..2].iter().map(socket_of));
-    for (pop, mib) in pops.iter().zip([8, 12]) {
-        assert!(!is_full(&fixture));
-        fixture.answer(pop, Outcome::Done, &vec![b'+'; mib * MIB]);
-        fixture.read_all(&stuck);
-    }
-    assert!(is_full(&fixture));
-    (0..4).for_each(|_| fixture.pass_second(&stuck));
-    assert!(stuck.iter().map(|socket| fixture.clients.has_socket(*socket)).eq([true, false]));
-    assert!(!is_full(&fixture));
-    fixture.answer(&pops[2], Outcome::Done, &vec![b'+'; 12 * MIB]);
-    fixture.flush();
-    assert!(fixture.clients.usage.unread_bytes > 17 * MIB && !is_full(&fixture), "no reply is awaited");
+    let pauses = |mibs| Fixture::with_replies(mibs).0.pauses_groups();
+    assert_eq!([&[7, 7][..], &[8, 12], &[8, 12, 1]].map(pauses), [false, true, false]);
+    let (mut fixture, sockets) = Fixture::with_replies(&[8, 12]);
+    (0..14).for_each(|_| fixture.read_all(&[]));
+    assert!(!fixture.pauses_groups() && sockets.iter().all(|socket| fixture.clients.has_socket(*socket)));
+}
+
+#[test]
+fn no_reader_keeps_the_groups_paused_for_long() {
+    let (mut fixture, sockets) = Fixture::with_replies(&[14, 16]);
+    assert_eq!(fixture.trickle(&sockets, 6), [true, false, false, false, false, false]);
+    assert!(sockets.iter().all(|socket| fixture.clients.has_socket(*socket)));
+
+    let (mut fixture, sockets) = Fixture::with_replies(&[15, 25]);
+    assert_eq!(fixture.trickle(&sockets, 6), [true, true, true, true, false, false]);
+    assert!(sockets.iter().map(|socket| fixture.clients.has_socket(*socket)).eq([true, false, true]));
 }
 
 #[test]

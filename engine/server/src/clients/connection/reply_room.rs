@@ -17,7 +17,9 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use raft::Time;
 use redis::table::{ReplyClass, find, has_short_reply};
 use runtime::SocketId;
 
@@ -27,6 +29,13 @@ use super::{Connection, Usage};
 use crate::clients::Clients;
 use node::base::io::Action;
 use node::options::budget;
+
+/// Once replies have exceeded the limit for this long, the groups pause only above twice the limit. So a few
+/// huge replies on slow links stop no group for long.
+const STRICT_FOR: Duration = Duration::from_secs(2);
+
+/// The longest pause of the groups. Clients that have not made room by then count as slow readers.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a command needs a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,8 +126,10 @@ pub(crate) struct ReplyRoom {
     peak: usize,
     /// The connections that wait for room, oldest first. Some may have closed.
     queue: VecDeque<SocketId>,
-    /// The shard counts as full in the node's backlog.
-    is_full: bool,
+    /// Since when the replies that are being sent exceed the limit.
+    exceeded_since: Option<Time>,
+    /// Since when the shard counts as full in the node's backlog. The limit is exceeded then too.
+    full_since: Option<Time>,
 }
 
 impl ReplyRoom {
@@ -133,7 +144,8 @@ impl ReplyRoom {
             used: 0,
             peak: 0,
             queue,
-            is_full: false,
+            exceeded_since: None,
+            full_since: None,
         };
         room.set_window(0);
         room.measure(Usage::default());
@@ -255,12 +267,19 @@ impl ReplyRoom {
     }
 }
 
+/// The bytes of a connection's replies that wait only for its client. Those of an idle connection wait for an
+/// answer, which a pause would hold up.
+fn leaving_bytes(client: &Connection) -> usize {
+    let Usage { unread_bytes, message_bytes, .. } = client.counted;
+    if client.sender.is_idle() { 0 } else { unread_bytes.saturating_sub(message_bytes) }
+}
+
 impl Clients {
     /// Ends a turn: keeps the unread bytes below the ceiling, and gives the room that is left to the queue.
     #[inline]
     pub(crate) fn share_reply_room(&mut self, actions: &mut Vec<Action>) {
         let room = &self.connections.reply_room;
-        if self.usage.unread_bytes > room.bytes_max || room.is_full {
+        if self.usage.unread_bytes > room.bytes_max || room.exceeded_since.is_some() {
             self.close_for_memory(actions);
             self.review_backlog();
         }
@@ -270,17 +289,21 @@ impl Clients {
         }
     }
 
-    /// Pauses the groups while the replies that are being sent exceed the limit, and more may come. The
-    /// bytes of an idle connection do not count: they wait for an answer, which a pause would hold up.
+    /// Pauses the groups while the replies that are being sent exceed the limit, and more may come.
     #[cold]
     fn review_backlog(&mut self) {
-        let sent = self.connections.iter().filter(|client| !client.sender.is_idle()).map(|it| it.counted);
-        let bytes: usize = sent.map(|usage| usage.unread_bytes.saturating_sub(usage.message_bytes)).sum();
-        let is_full = bytes > self.connections.reply_room.bytes_max
+        let (now, room) = (self.connections.now, &self.connections.reply_room);
+        let bytes: usize = self.connections.iter().map(leaving_bytes).sum();
+        let exceeded_since = (bytes > room.bytes_max).then(|| room.exceeded_since.unwrap_or(now));
+        let is_full = exceeded_since
+            .is_some_and(|since| now < since + STRICT_FOR || bytes / 2 > room.bytes_max)
             && self.connections.iter().any(|client| client.reservation.awaits_answer(&client.replies));
-        if is_full != std::mem::replace(&mut self.connections.reply_room.is_full, is_full) {
+        let room = &mut self.connections.reply_room;
+        if is_full != room.full_since.is_some() {
+            room.full_since = is_full.then_some(now);
             self.directory.reply_backlog.count_shard(is_full);
         }
+        room.exceeded_since = exceeded_since;
     }
 
     #[cold]
@@ -319,11 +342,16 @@ impl Clients {
     pub(crate) fn close_slow_readers(&mut self, actions: &mut Vec<Action>) {
         let room = &self.connections.reply_room;
         let lacks_room = room.fitting(self.usage.unread_bytes) <= self.usage.reservations;
-        if room.is_full || lacks_room && !room.queue.is_empty() {
+        let (bytes_max, full_since) = (room.bytes_max, room.full_since);
+        if full_since.is_some() || lacks_room && !room.queue.is_empty() {
             let held =
                 |client: &Connection| if client.sender.is_slow() { client.counted.unread_bytes } else { 0 };
             let why = "it reads its replies slowly, and other clients wait for their memory";
-            self.close_largest(held, room.bytes_max / 2, why, actions);
+            self.close_largest(held, bytes_max / 2, why, actions);
+        }
+        if full_since.is_some_and(|since| since + PAUSE_MAX <= self.connections.now) {
+            let why = "the groups have waited too long for it to read its replies";
+            self.close_largest(leaving_bytes, bytes_max.saturating_mul(2), why, actions);
         }
     }
 
