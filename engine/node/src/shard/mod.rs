@@ -741,8 +741,8 @@ impl<D: Disk> Shard<D> {
     /// After a start: lets the waiting clients of all shards go on, once the node has the newest setup.
     #[cold]
     fn settle_setup(&mut self) {
-        let Shard { turn, peers, groups, cluster, .. } = self;
-        if turn.shard == 0 && cluster.has_newest_setup(turn, peers, groups) {
+        let Shard { turn, log, peers, groups, cluster, .. } = self;
+        if turn.shard == 0 && cluster.has_newest_setup(turn, log, peers, groups) {
             turn.directory.access.settle();
             turn.mesh.send_to_others(turn.shard, || ShardMessage::Setup);
             self.adopt_setup();
