@@ -52,6 +52,11 @@ fn a_node_without_settings_serves_tells_systemd_and_logs_json() {
         hear("READY=1\nSTATUS=serves");
         let client = &mut connect(([127, 0, 0, 1], port).into());
         assert_eq!(lines(client, "INCR starts"), Value::Integer(count));
+        let members = lines(client, "RINGRAFT MEMBER LIST").text().expect("a list");
+        assert!(
+            members.contains(&format!("127.0.0.1:{}", port + 1)),
+            "peers call where it listens: {members}"
+        );
         lines(client, "CONFIG SET loglevel debug");
         node.terminate();
         hear("STOPPING=1");

@@ -22,14 +22,22 @@ pub(crate) fn complete(args: &ServeArgs) -> Result<ServeArgs, Failure> {
         return Ok(ServeArgs { node: Some(node.to_string()), ..args.clone() });
     }
     let data = text("data").unwrap_or_else(|| TRIAL_DIRECTORY.to_owned());
-    if ["node", "cluster", "join"].into_iter().any(|name| text(name).is_some()) || !is_alone(data.as_ref()) {
+    let address = |name| text(name).and_then(|address| address.parse::<Address>().ok());
+    let listening = address("peer_listen");
+    let host = listening.as_ref().filter(|listening| !listening.is_wildcard());
+    if ["node", "cluster", "join"].into_iter().any(|name| text(name).is_some())
+        || !is_alone(data.as_ref(), host)
+    {
         return Ok(args.clone());
     }
-    let client = text("client").and_then(|client| client.parse::<Address>().ok());
-    let peer_port = client.map_or(0, |client| peer_port(args, &layers, data.as_ref(), client.port));
+    let usual_port =
+        || address("client").map_or(0, |client| peer_port(args, &layers, data.as_ref(), client.port));
+    let port = listening.as_ref().map_or_else(usual_port, |listening| listening.port).max(1);
+    let peer =
+        host.map_or_else(|| format!("127.0.0.1:{port}"), |host| Address { port, ..host.clone() }.to_string());
     Ok(ServeArgs {
         node: Some("1".to_owned()),
-        cluster: Some(format!("1=127.0.0.1:{}", peer_port.max(1))),
+        cluster: Some(format!("1={peer}")),
         data: Some(data),
         ..args.clone()
     })
@@ -67,11 +75,12 @@ fn id_of_pod(name: &str) -> Option<u16> {
     ordinal.parse::<u16>().ok().filter(|_| !set.is_empty())?.checked_add(1)
 }
 
-/// Whether a directory is new, or was founded by one node on loopback. A node of any other cluster would tell its peers a wrong address.
-fn is_alone(data: &Path) -> bool {
+/// Whether a directory is new, or was founded by one node: on loopback, unless the settings name its `host`.
+/// A node of any other cluster would tell its peers a wrong address.
+fn is_alone(data: &Path, host: Option<&Address>) -> bool {
     match Identity::read(data) {
         Ok(Some(identity)) => {
-            matches!(identity.members[..], [(node, address)] if node.0 == 1 && address.ip().is_loopback())
+            matches!(identity.members[..], [(node, address)] if node.0 == 1 && (address.ip().is_loopback() || host.is_some()))
         }
         _ => true,
     }
