@@ -120,7 +120,10 @@ fn a_node_joins_with_the_secret_alone_and_another_secret_changes_nothing() {
         spec.args[at + 1] = secret.into();
         spec
     };
+    let mut with_typo = attempt(2, cluster.address(1), "the secret of this cluster");
+    with_typo.args.push("--password=ward".into());
     let refusals = [
+        (with_typo, "refuses this node's password"),
         (attempt(2, cluster.peer_address(1), "the secret of another cluster"), "another secret"),
         (attempt(2, cluster.address(1), "the secret of this cluster"), "As an address for clients"),
     ];

@@ -73,4 +73,11 @@ fn a_changed_password_file_replaces_the_password_and_an_unchanged_one_does_not()
     assert_eq!(ask(cluster.address(1), &["fresh"], "CONFIG SET requirepass third"), "OK");
     restart(&mut cluster, 2);
     holds_alone(&cluster, "third", "fresh");
+
+    cluster.stop(2).unwrap();
+    assert_eq!(ask(cluster.address(1), &["third"], "CONFIG SET requirepass fourth"), "OK");
+    file(dir.path(), "password", "late\n");
+    cluster.start_node(2).unwrap();
+    holds_alone(&cluster, "fourth", "late");
+    assert!(cluster.log(2).contains("they hold, and not this node's"), "{}", cluster.log(2));
 }

@@ -100,10 +100,13 @@ fn ask_either_port(asker: &mut Asker) -> Result<JoinAnswer, Failure> {
         answer => return answer.map_err(failure),
     };
     asker.member = peer_of(asker.member).map_err(|second| {
-        Failure::usage(format!(
-            "{first}. As an address for clients, which may need --password-file and --tls-ca: {:#}",
-            second.error
-        ))
+        let second = format!("{:#}", second.error);
+        Failure::usage(match second.contains("WRONGPASS") {
+            true => format!("--join {}: that member refuses this node's password: {second}", asker.member),
+            false => format!(
+                "{first}. As an address for clients, which may need --password-file and --tls-ca: {second}"
+            ),
+        })
     })?;
     asker.ask().map_err(failure)
 }

@@ -116,6 +116,11 @@ impl Access {
         }
         let mut replacement = self.replacement.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(ended) = replacement.take_if(|replacement| replacement.old != setup.passwords()) {
+            if !self.own.iter().all(|own| setup.passwords().contains(own)) {
+                tracing::warn!(
+                    "the cluster's passwords have changed meanwhile: they hold, and not this node's"
+                );
+            }
             ended.finish(&self.own);
         }
         if replacement.is_some() {

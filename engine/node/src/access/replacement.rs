@@ -30,7 +30,8 @@ impl Replacement {
             return None;
         }
         tracing::warn!(
-            "this node has other passwords than at its last start: they replace those of the cluster"
+            "this node has other passwords than at its last start: they replace those of the cluster, unless \
+             those have changed meanwhile"
         );
         Some(replacement)
     }

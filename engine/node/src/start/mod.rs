@@ -191,7 +191,7 @@ pub fn open_data_dir(config: &Config, random: Random<'_>) -> Result<DataDir, Sta
     config.machine.check(&config.options.data).map_err(unusable)?;
     stored_machine(config)?;
     let mut data_dir = DataDir::open_with(&config.options.data, wanted, random).map_err(unusable)?;
-    if data_dir.provenance() != Provenance::Original && data_dir.has_peers() {
+    if data_dir.provenance() == Provenance::Copy && data_dir.has_peers() {
         tracing::warn!(
             "this data directory is a copy: the node votes once it has caught up with a leader, or has met all other voters. \
              At a new address, or if some of them are gone, it needs `ringraft confirm-copy --data {}`",
