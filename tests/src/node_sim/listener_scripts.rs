@@ -161,8 +161,9 @@ pub fn no_side_of_a_partition_silences_a_listener(mut random: Rng, trace: Trace)
         [1, 4].into_iter().for_each(|machine| listeners.connect(&mut script, machine));
         script.pass(500_000);
         script.cut(&[3, 4, 5]);
-        for (machine, key) in [(3, "{d}n"), (0, "{b}n")] {
-            listeners.publish_in_script(&mut script, machine, key);
+        let (machine, key) = if is_new { (3, "{d}n") } else { (0, "{b}n") };
+        listeners.publish_in_script(&mut script, machine, key);
+        for machine in [3, 0] {
             (0..if is_new { 1 } else { 4 }).for_each(|_| listeners.write(&mut script, machine));
         }
         if !is_new {

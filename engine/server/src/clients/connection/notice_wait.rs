@@ -2,6 +2,9 @@
 
 use std::ops::Range;
 
+use raft::GroupId;
+
+use super::WrittenGroups;
 use node::directory::Lapse;
 
 /// What waits, and for how many groups. A command has the gravest lapse among the groups that have ended.
@@ -30,6 +33,9 @@ pub(crate) struct NoticeWait {
     stage: Stage,
     /// The replies to a tracking client's requests that have not waited yet, from the first to the last.
     replies: Range<u64>,
+    /// The groups whose keys a tracking client may have cached, and the version of the table of groups by
+    /// which the first was chosen.
+    cached: Option<(WrittenGroups, u64)>,
 }
 
 impl NoticeWait {
@@ -55,6 +61,20 @@ impl NoticeWait {
     pub(crate) fn add_request(&mut self, reply: u64) {
         let start = if self.has_requests() { self.replies.start.min(reply) } else { reply };
         self.replies = start..self.replies.end.max(reply + 1);
+    }
+
+    /// Records a group whose keys the client may cache.
+    pub(crate) fn add_cached(&mut self, group: GroupId, table_version: u64) {
+        self.cached.get_or_insert((WrittenGroups::default(), table_version)).0.note_group(group);
+    }
+
+    /// The groups whose keys the client may have cached. After a change of the table the keys may be in any.
+    pub(crate) fn cached(&self, table_version: u64) -> WrittenGroups {
+        let (mut groups, first_version) = self.cached.unwrap_or_default();
+        if first_version != table_version {
+            groups.note_group(net::steps::ACROSS);
+        }
+        groups
     }
 
     /// Takes the requests whose replies come before `first_open`, unless a wait is on. Returns whether there
@@ -109,6 +129,14 @@ mod tests {
         assert!(!wait.take_answered(7));
         wait.end_group(None);
         assert!(wait.take_answered(7) && !wait.has_requests());
+    }
+
+    #[test]
+    fn a_cache_has_the_groups_that_it_has_asked_until_the_table_changes() {
+        let mut wait = NoticeWait::default();
+        [1, 3].into_iter().for_each(|group| wait.add_cached(GroupId(group), 7));
+        let count = |version| wait.cached(version).groups((1..=3).map(GroupId)).count();
+        assert_eq!([7, 8].map(count), [2, 3]);
     }
 
     #[test]

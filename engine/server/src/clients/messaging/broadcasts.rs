@@ -46,7 +46,7 @@ struct Open {
     counts: SubscriberCounts,
     /// The parts that are still to come.
     missing: usize,
-    /// The parts with counts that a message still needs: those of this node's shards and a quorum of nodes.
+    /// The parts with counts that a PUBLISH still needs: those of this node's shards and a quorum of nodes.
     needed: usize,
     /// The parts with counts that a message to other nodes needs to have reached all of them.
     unconfirmed: usize,
@@ -113,7 +113,7 @@ impl Clients {
             );
             missing += 1;
         }
-        let needs_quorum = reach.nodes && self.needs_quorum(what);
+        let needs_quorum = reach.nodes && matches!(**what, Broadcast::Publish { .. });
         let mut needed = if needs_quorum { missing } else { 0 };
         let mut unconfirmed = 0;
         if reach.nodes && self.shard == 0 {
@@ -145,16 +145,6 @@ impl Clients {
             Open { reply_to, counts, missing, needed, unconfirmed },
         );
         self.deliver(host, due);
-    }
-
-    /// Whether a broadcast fails unless a quorum of nodes confirms it. The writes of a script or transaction
-    /// have taken effect, so a short loss of links must not fail its messages.
-    fn needs_quorum(&self, what: &Broadcast) -> bool {
-        match what {
-            Broadcast::Publish { .. } => true,
-            Broadcast::Several(..) => self.messaging.gaps.is_in_minority,
-            _ => false,
-        }
     }
 
     /// Gives this shard's subscribers the messages whose rank has come, and confirms them.

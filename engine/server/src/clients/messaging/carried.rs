@@ -11,7 +11,6 @@ use redis::{Carrying, ClientsAsk, ClusterView};
 use runtime::SocketId;
 
 use crate::clients::Clients;
-use crate::clients::connection::errors::UNCONFIRMED;
 use node::request::{Outcome, ReplyTo, Ticket};
 
 impl Clients {
@@ -53,13 +52,12 @@ impl Clients {
         self.connections.touch(index);
     }
 
-    /// Releases a reply whose messages are sent. If no quorum has confirmed them, an error replaces it.
+    /// Releases a reply whose messages are sent.
     #[cold]
-    pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64, answer: &[u8]) {
+    pub(crate) fn on_messages_sent(&mut self, socket: SocketId, reply: u64) {
         let Some(index) = self.connections.find(socket) else { return };
         if let Some((to, reply)) = self.connections[index].carried.release(reply) {
-            let reply = if answer == UNCONFIRMED { Cow::Borrowed(UNCONFIRMED) } else { Cow::Owned(reply) };
-            self.on_answer(to, Outcome::Done, reply);
+            self.on_answer(to, Outcome::Done, Cow::Owned(reply));
         }
     }
 }

@@ -4,11 +4,11 @@
 //! A *catch-up* of a group ends when this node's clients have had the notices of all writes that the group
 //! had acknowledged when the catch-up began.
 //!
-//! | what waits for all groups | so that |
-//! |---|---|
-//! | a subscription to keyspace events, and CLIENT TRACKING | the client hears of no earlier write |
-//! | the PING of such a client | its reply follows the notices of all earlier writes |
-//! | the reply to a tracking client's request | its cache has nothing older than that reply |
+//! | what waits | for which groups | so that |
+//! |---|---|---|
+//! | a subscription to keyspace events, and CLIENT TRACKING | all | the client hears of no earlier write |
+//! | the PING of such a client | all | its reply follows the notices of all earlier writes |
+//! | the reply to a tracking client's request | those of its cache | the cache has nothing older than it |
 //!
 //! The group's shard asks the leader where its log ends, and waits until that entry is delivered. A read
 //! travels with the question, and proves that the leader still leads. The end reaches the connection's shard
@@ -41,8 +41,6 @@ const OUTCOMES: Feature = Feature { what: "waiting for prepared transactions", n
 
 /// The pause before a leader is asked again after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// After this many failures a group counts as one without a leader. The leader of a stopped group fails all.
-const FAILURES_MAX: u32 = 50;
 /// The pause before a leader is asked again about a prepared transaction.
 const REPEAT_AFTER: Duration = Duration::from_millis(2);
 
@@ -68,8 +66,8 @@ struct CatchUp {
     later: Vec<Writer>,
     question: Option<Question>,
     asks_at: Time,
-    /// The number of questions in a row that have failed.
-    failures: u32,
+    /// The group has stopped, so it acknowledges no write.
+    has_stopped: bool,
 }
 
 /// A read and a request for the end of the log. Their tickets have `number` and the number after it.
@@ -117,7 +115,8 @@ impl CatchUps {
 
     /// Handles the answer to one of the two requests of a question.
     #[cold]
-    pub(crate) fn on_answer(&mut self, now: Time, (group, number): (GroupId, u64), answer: Option<&[u8]>) {
+    fn on_answer(&mut self, now: Time, (group, number): (GroupId, u64), outcome: Outcome, bytes: &[u8]) {
+        let answer = (outcome == Outcome::Done).then_some(bytes);
         let Some(catch_up) = self.open.get_mut(&group) else { return };
         let Some(question) = &mut catch_up.question else { return };
         match (number.checked_sub(question.number), answer, answer.and_then(WritesEnd::decode)) {
@@ -125,7 +124,7 @@ impl CatchUps {
             (Some(1), _, Some(end)) => (question.end, catch_up.asks_at) = (Some(end), now + REPEAT_AFTER),
             (Some(_), ..) => {
                 (catch_up.question, catch_up.asks_at) = (None, now + RETRY_AFTER);
-                catch_up.failures += 1;
+                catch_up.has_stopped = outcome == Outcome::Stopped;
             }
             (None, ..) => {}
         }
@@ -141,9 +140,8 @@ impl CatchUps {
             host.directory().allows(&OUTCOMES).is_ok() && !runtime::mutant!("notices.commit_overtaken");
         let ask_end = if awaits_outcomes { Control::WritesEnd(u64::MAX) } else { Control::Fence };
         self.open.retain(|&group, catch_up| {
-            let failed = (catch_up.failures >= FAILURES_MAX).then_some(Lapse::NoLeader);
-            let lapse = lapses.get(&group).copied().or(of_members).or(failed);
-            if lapse.is_some() || host.table().is_retired(group) {
+            let lapse = lapses.get(&group).copied().or(of_members);
+            if lapse.is_some() || catch_up.has_stopped || host.table().is_retired(group) {
                 ended.extend(catch_up.served.iter().chain(&catch_up.later).map(|client| (*client, lapse)));
                 return false;
             }
@@ -168,7 +166,7 @@ impl CatchUps {
                     return true;
                 }
                 ended.extend(catch_up.served.drain(..).map(|client| (client, None)));
-                (catch_up.question, catch_up.asks_at, catch_up.failures) = (None, now, 0);
+                (catch_up.question, catch_up.asks_at) = (None, now);
             }
             if catch_up.question.is_none() && catch_up.asks_at <= now {
                 catch_up.served.append(&mut catch_up.later);
@@ -291,10 +289,17 @@ impl Clients {
         index: usize,
         requests: &[(RequestHead, RequestBody<'_>)],
     ) {
+        let table_version = self.connections.table.version;
         let client = &mut self.connections[index];
-        for to in requests.iter().filter_map(|(head, _)| head.reply_to.ticket()) {
-            if to.socket == client.socket && matches!(to.purpose, Purpose::Whole(_) | Purpose::Part(_)) {
+        let has_prefixes = client.session.tracking.as_ref().is_some_and(|it| !it.prefixes.is_empty());
+        for (head, _) in requests {
+            if let Some(to) = head.reply_to.ticket()
+                && to.socket == client.socket
+                && matches!(to.purpose, Purpose::Whole(_) | Purpose::Part(_))
+            {
                 client.notice_wait.add_request(to.reply);
+                let group = if has_prefixes { net::steps::ACROSS } else { head.group };
+                client.notice_wait.add_cached(group, table_version);
             }
         }
     }
@@ -303,12 +308,14 @@ impl Clients {
     /// writes. A reply can show such a write, and the client would go on to read an older cached value.
     #[cold]
     pub(crate) fn hold_for_invalidations(&mut self, index: usize) {
+        let table_version = self.connections.table.version;
         let client = &mut self.connections[index];
         if client.notice_wait.take_answered(client.replies.first())
             && !client.is_dismissed()
             && !runtime::mutant!("notices.write_overtakes")
         {
-            let groups = self.messaging.catch_ups.want(client.socket, self.view.ranges.all());
+            let cached = client.notice_wait.cached(table_version).groups(self.view.ranges.all());
+            let groups = self.messaging.catch_ups.want(client.socket, cached);
             client.notice_wait.hold_replies(groups);
         }
     }
@@ -367,7 +374,6 @@ impl Clients {
     /// Handles the answer to a request of a catch-up.
     #[cold]
     pub(crate) fn on_catch_up_answer(&mut self, request: (GroupId, u64), outcome: Outcome, bytes: &[u8]) {
-        let answer = (outcome == Outcome::Done).then_some(bytes);
-        self.messaging.catch_ups.on_answer(self.connections.now, request, answer);
+        self.messaging.catch_ups.on_answer(self.connections.now, request, outcome, bytes);
     }
 }

@@ -9,7 +9,7 @@ use crate::clients::Clients;
 use crate::clients::connection::Connection;
 use node::directory::{Contact, Lapse, Side};
 
-/// The lack of a majority counts after this many reviews. That is sooner than the other side finds a lapse.
+/// The lack of a majority counts after this many reviews, as the lack of all quorums does.
 const OUTNUMBERED_AFTER: u32 = 30;
 
 /// What this node did not hear at the last review.
@@ -18,8 +18,6 @@ pub(super) struct Gaps {
     lapses: BTreeMap<GroupId, Lapse>,
     /// The number of reviews in a row without a majority.
     outnumbered: u32,
-    /// The node is in a minority, and has lacked a majority for [`OUTNUMBERED_AFTER`] reviews.
-    pub(super) is_in_minority: bool,
 }
 
 /// Whether a client waits for messages that other nodes publish. The Sentinel port has none.
@@ -64,8 +62,8 @@ impl Clients {
             && self.connections.service.contact != Contact::Unformed
             && !runtime::mutant!("messages.minority_serves");
         gaps.outnumbered = if is_outnumbered { gaps.outnumbered.saturating_add(1) } else { 0 };
-        gaps.is_in_minority = side == Side::Minority && gaps.outnumbered >= OUTNUMBERED_AFTER;
-        if gaps.is_in_minority || gaps.outnumbered == OUTNUMBERED_AFTER {
+        let is_in_minority = side == Side::Minority && gaps.outnumbered >= OUTNUMBERED_AFTER;
+        if is_in_minority || gaps.outnumbered == OUTNUMBERED_AFTER {
             self.dismiss(hears_messages);
         }
     }

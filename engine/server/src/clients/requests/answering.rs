@@ -76,7 +76,7 @@ impl Clients {
         match purpose {
             Purpose::Part(_) | Purpose::Whole(_) | Purpose::Speculative(_) => {}
             Purpose::Bundle(_) => return self.on_bundle_answer(reply, outcome, &bytes),
-            Purpose::Messages => return self.on_messages_sent(socket, reply, &bytes),
+            Purpose::Messages => return self.on_messages_sent(socket, reply),
             Purpose::Replicas => return self.on_replicas_answer(to, outcome, &bytes),
             Purpose::Departure(group) => return self.blocking.on_departure(group),
             Purpose::CatchUp(group) => return self.on_catch_up_answer((group, reply), outcome, &bytes),
