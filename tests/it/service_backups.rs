@@ -62,6 +62,31 @@ fn the_whole_service_comes_back_through_a_stream() {
 }
 
 #[test]
+fn the_rights_that_the_guide_names_suffice_and_a_missing_one_ends_a_backup_at_once() {
+    let (cluster, dir) = (one_node(1), data_dir().expect("a directory"));
+    let (address, run) = (cluster.address(1), |line: &str| shell(dir.path(), line));
+    let as_user = |rules: &str, tool: &str| {
+        lines(&mut connect(address), &format!("ACL SETUSER tool reset on >pw {rules}"));
+        run(&format!("$R {tool} --target {address} --user tool --password pw"))
+    };
+    lines(&mut connect(address), "SET a 1; RPUSH b 1; SELECT 1; SET c 1");
+    let rows =
+        include_str!("../../docs/guide/backups.md").lines().filter_map(|line| line.strip_prefix("| `"));
+    let rows = Vec::from_iter(rows.filter_map(|row| row.strip_suffix("` |")?.split_once("` | `")));
+    assert_eq!(rows.len(), 4);
+    for (number, (tool, rules)) in rows.into_iter().enumerate() {
+        let place = match tool.starts_with("backup") {
+            true => format!("--out b{number}"),
+            false => "--from b0 --into-existing".to_owned(),
+        };
+        refused(&as_user(&rules.replace('\\', ""), &format!("{tool} {place}")), 0, &[]);
+    }
+    let confined = as_user("~shop:* +@all", "backup --out confined");
+    refused(&confined, 1, &["NOPERM", "%R~*"]);
+    assert!(!String::from_utf8_lossy(&confined.stderr).contains("again"), "{confined:?}");
+}
+
+#[test]
 fn a_stopped_node_gives_its_users_and_the_target_keeps_its_own() {
     let (mut old, new, dir) = (one_node(1), second_cluster(), data_dir().expect("a directory"));
     let (from, to, run) = (old.address(1), new.address(1), |line: &str| shell(dir.path(), line));

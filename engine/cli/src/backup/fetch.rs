@@ -33,7 +33,12 @@ pub(crate) enum FetchError {
 
 impl From<ClientError> for FetchError {
     fn from(error: ClientError) -> FetchError {
-        FetchError::Again(Failure::new(Exit::Unavailable, error))
+        match error {
+            ClientError::Refused(words) if words.starts_with("NOPERM") => {
+                FetchError::Failed(Failure::failed(format!("{words}: a backup's user needs %R~* +ringraft")))
+            }
+            error => FetchError::Again(Failure::new(Exit::Unavailable, error)),
+        }
     }
 }
 

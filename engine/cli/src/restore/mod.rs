@@ -352,8 +352,10 @@ fn count_keys(targets: &[SocketAddr]) -> Result<u64, Failure> {
 
 /// Whether a node answers as one of a Redis Cluster does.
 fn is_cluster(client: &mut Client) -> Result<bool, ClientError> {
-    client.ask(&[b"CONFIG", b"GET", b"cluster-enabled"], |reply| match reply {
-        Reply::Array(mut words) => Ok(words.nth(1) == Some(Reply::Bulk(b"yes"))),
+    client.ask(&[b"INFO", b"cluster"], |reply| match reply {
+        Reply::Bulk(info) => {
+            Ok(crate::link::info_field(&String::from_utf8_lossy(info), "cluster_enabled") == Some("1"))
+        }
         other => Err(format!("odd: {other:?}")),
     })
 }
