@@ -120,6 +120,8 @@ pub fn nothing_is_logged_after_a_damaged_block(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 1, |profile| {
         (profile.state_bytes_max, profile.mapped_bytes_max, profile.checked_at_start_bytes) = (0, 0, 0);
         (profile.scrub_seconds, profile.groups) = (3600, 1);
+        // A packet that is sent again would bring the script to the next start, which has no damage.
+        profile.links.lost_per_mille = 0;
     });
     for key in 0..KEYS {
         script.put(0, &format!("k{key}"), &String::from_iter((0..9000).map(|_| random.alphanumeric())));
