@@ -130,6 +130,11 @@ impl Tasks {
         if let Clock::Real(began) = self.0.clock { began.elapsed() } else { lock(&self.0.agenda).now }
     }
 
+    /// How far a group's time, which is rounded down, can be behind this clock. A test sets both exactly.
+    pub(crate) fn rounding(&self) -> Duration {
+        if let Clock::Manual = self.0.clock { Duration::ZERO } else { Duration::from_millis(1) }
+    }
+
     /// Whether they have a thread and the machine's clock, unlike in a test or a simulation.
     pub(crate) fn is_real(&self) -> bool {
         matches!(self.0.clock, Clock::Real(_))

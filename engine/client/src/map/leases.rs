@@ -106,8 +106,8 @@ fn sure_part(time: Duration) -> Duration {
 /// Grants a lease with some keys. That happens in the background, so that a caller which gives up leaves no lease behind.
 pub(super) fn grant(handle: Handle<MapMachine>, time: Duration, changes: Vec<Pair>) -> Answer<Lease> {
     let (tasks, time) = (handle.group().tasks(), time.clamp(TIME_MIN, TIME_MAX));
-    // The group counts from a time that is rounded down, so the lease gets one more millisecond.
-    let millis = u64::try_from(time.as_nanos().div_ceil(1_000_000) + 1).expect("it is clamped");
+    let millis = (time + tasks.rounding()).as_nanos().div_ceil(1_000_000);
+    let millis = u64::try_from(millis).expect("it is clamped");
     let time = sure_part(time);
     let ((caller, lease), (renewals, dropped)) = (completion(), completion());
     tasks.clone().spawn(async move {
