@@ -150,10 +150,12 @@ pub fn a_key_outlives_its_last_millisecond(mut random: Rng, trace: Trace) {
         (profile.links.delay_us, profile.links.jitter_us, profile.links.lost_per_mille) = (50, 0, 0);
     });
     script.put(0, "begun", "1 PX 1");
+    let leader = script.leader().unwrap_or_default();
     for number in 0..20 {
         script.pass(random.u64(..1000));
         let end_us = script.now_us() + LIVES_MS * 1000;
-        script.put(0, &format!("k{number}"), &format!("1 PX {LIVES_MS}"));
+        let reply = script.ask_at_once(leader, &format!("SET k{number} 1 PX {LIVES_MS}"));
+        script.claim(reply == Some(Value::Simple("OK".into())), "the key is written");
         let told_ms = integer(&mut script, 0, &format!("PEXPIRETIME k{number}"));
         let true_ms = WallClock::Off(0).read_us(end_us).div_ceil(1000);
         script
