@@ -100,6 +100,18 @@ fn key_of_light<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     sole_key(command).filter(|_| is_free).map(|(_, key)| key)
 }
 
+/// Whether a piece is a write that answers a stored value, as a pop does. Such a reply cannot be made again.
+#[inline]
+pub fn writes_and_gives_value(piece: &Command<'_>) -> bool {
+    match piece {
+        Command::GetDel { .. } | Command::Set { get: true, .. } => true,
+        Command::Call(call) if call.writes => Registry::operation(call.number).is_some_and(|row| {
+            matches!(row.cost, Cost::GivesStrings | Cost::Gives | Cost::Pops | Cost::Takes)
+        }),
+        _ => false,
+    }
+}
+
 /// Gives each piece of a command with its key to `take`. `None`: the command cannot be cut, and the pieces so far mean nothing.
 #[inline]
 pub fn cut(command: &Command<'_>, mut take: impl FnMut(&Command<'_>, &[u8])) -> Option<Joining> {

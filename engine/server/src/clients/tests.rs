@@ -1,6 +1,7 @@
 //! [`Clients`] without a shard: the tests play the sockets and the groups.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raft::{GroupId, Time};
@@ -9,6 +10,7 @@ use redis::waiting::{Home, News, Waiter};
 use runtime::SocketId;
 
 use super::Clients;
+use super::bundling::Bundling;
 use super::connection::errors::{REFUSED, STOPPING, UNKNOWN};
 use super::connection::pace::INITIAL_WINDOW;
 use super::connection::replies::SLICE_BYTES;
@@ -17,7 +19,7 @@ use super::shared::Shared;
 use node::base::address::Peer;
 use node::base::io::{Action, ClientData};
 use node::directory::Contact;
-use node::options::Options;
+use node::options::{Options, Rounds};
 use node::request::{Kind, Outcome, RequestHead};
 use node::shard::front::{Front, StopAction};
 use node::start::{Config, Prepared, open_data_dir};
@@ -564,6 +566,18 @@ fn the_input_of_a_client_that_is_gone_is_run_to_its_end() {
     }
     assert_eq!(kinds, [&[Kind::Write; 300][..], &[Kind::Read, Kind::Write]].concat(), "no attempt to pop");
     assert_eq!(did, [Did::Close]);
+}
+
+#[test]
+fn a_bundle_has_no_more_pops_than_a_connection_may_await() {
+    let mut fixture = Fixture::new();
+    fixture.clients.bundling = Bundling::new(Rounds::Always);
+    fixture.clients.directory.has_bundles.store(true, Relaxed);
+    fixture.clients.review_bundling();
+    fixture.clients.reply_limits.firm_requests = 2;
+    let commands: [&[u8]; 3] = [b"LPOP jobs\r\n", b"GETDEL job\r\n", b"LPUSH jobs a\r\n"];
+    let bundles = (1..).zip(commands).map(|(tens, line)| fixture.burst(10 * tens..10 * tens + 4, line).len());
+    assert_eq!(Vec::from_iter(bundles), [2, 2, 1]);
 }
 
 const MIB: usize = 1 << 20;

@@ -270,6 +270,10 @@ impl KvShare {
         {
             return Err(Serial::Waiters);
         }
+        // The group's shard makes the further replies, since it pauses while clients are behind.
+        if start > redis::ELEMENT_BYTES_MAX {
+            return Err(Serial::LargeValues);
+        }
         if kv.databases.drawn > 0 {
             self.check_parts(kv, piece)?;
         }

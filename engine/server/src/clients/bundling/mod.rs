@@ -37,6 +37,16 @@ struct Fit {
     index: usize,
     pieces: usize,
     scripts: usize,
+    /// The writes among the pieces that answer a stored value.
+    values: usize,
+}
+
+impl Fit {
+    #[inline]
+    fn count(&mut self, piece: &Command<'_>) {
+        self.pieces += 1;
+        self.values += usize::from(pieces::writes_and_gives_value(piece));
+    }
 }
 
 /// The bundles of a shard.
@@ -162,7 +172,7 @@ impl Clients {
                 }
             }
             let is_packed = match objection.map_or(fit, Err) {
-                Ok(Fit { index, .. }) => self.pack_run(index, run),
+                Ok(fit) => self.pack_run(fit, run),
                 Err(reason) => {
                     self.directory.shard(self.shard).serial.add(reason, run.len());
                     false
@@ -180,8 +190,8 @@ impl Clients {
     /// Checks that these are the newest requests of a connection, and that they fit a bundle.
     fn check_run(&self, run: &[(RequestHead, RequestBody<'_>)]) -> Result<Fit, Serial> {
         let last = run[run.len() - 1].0.reply_to.ticket().ok_or(Serial::Commands)?;
-        let (index, mut count, mut scripts) =
-            (self.connections.find(last.socket).ok_or(Serial::Commands)?, 0, 0);
+        let index = self.connections.find(last.socket).ok_or(Serial::Commands)?;
+        let mut fit = Fit { index, pieces: 0, scripts: 0, values: 0 };
         let client = &self.connections[index];
         if last.is_ordered
             || client.replies.next().checked_sub(1) != Some(last.reply)
@@ -195,8 +205,8 @@ impl Clients {
                 return Err(Serial::LargeValues);
             }
             let fits = |command: &Command<'_>| match head.kind {
-                Kind::Read | Kind::Write => pieces::cut(command, |_, _| count += 1).is_some(),
-                Kind::Decide => partition_of_script(command).inspect(|_| scripts += 1).is_some(),
+                Kind::Read | Kind::Write => pieces::cut(command, |piece, _| fit.count(piece)).is_some(),
+                Kind::Decide => partition_of_script(command).inspect(|_| fit.scripts += 1).is_some(),
                 Kind::Control | Kind::Node => false,
             };
             if head.group.0 == 0 || head.version != run[0].0.version || with_command(body, fits) != Some(true)
@@ -204,16 +214,16 @@ impl Clients {
                 return Err(Serial::Commands);
             }
         }
-        if count + scripts <= PIECES_MAX && client.may_read_speculatively() {
-            Ok(Fit { index, pieces: count, scripts })
+        if fit.pieces + fit.scripts <= PIECES_MAX && client.may_read_speculatively() {
+            Ok(fit)
         } else {
             Err(Serial::LargeValues)
         }
     }
 
     /// Adds the requests of a connection to a bundle. False: it has earlier ones open, and joins once all are answered.
-    fn pack_run(&mut self, index: usize, run: &[(RequestHead, RequestBody<'_>)]) -> bool {
-        let client = &mut self.connections[index];
+    fn pack_run(&mut self, fit: Fit, run: &[(RequestHead, RequestBody<'_>)]) -> bool {
+        let client = &mut self.connections[fit.index];
         if !runtime::mutant!("bundle.second_in_flight") {
             client.await_replies();
             if run[0].0.reply_to.ticket().is_none_or(|first| first.reply != client.replies.first()) {
@@ -221,7 +231,14 @@ impl Clients {
             }
         }
         let is_logged = run.iter().any(|(head, _)| head.kind != Kind::Read);
+        // The replies of a bundle are one answer, which no pause can divide. So it gets no more values than a
+        // connection may await.
+        if self.bundling.packers[usize::from(is_logged)].values + fit.values > self.reply_limits.firm_requests
+        {
+            self.bundling.finish(is_logged);
+        }
         let packer = &mut self.bundling.packers[usize::from(is_logged)];
+        packer.values += fit.values;
         run.iter().for_each(|(head, body)| _ = with_command(body, |command| packer.add(head, command)));
         if packer.is_full() {
             self.bundling.finish(is_logged);

@@ -43,6 +43,8 @@ pub(super) struct Packer {
     contents: Contents,
     sections: Vec<Vec<u8>>,
     bytes: usize,
+    /// Its writes that answer a stored value.
+    pub(super) values: usize,
 }
 
 /// A bundle that waits for its answer.
@@ -98,6 +100,7 @@ impl Packer {
             section.shrink_to(FULL_BYTES / 16);
         }
         self.bytes = 0;
+        self.values = 0;
         let next = Contents {
             members: Vec::with_capacity(self.contents.members.len()),
             partitions: Vec::with_capacity(self.contents.partitions.len()),
