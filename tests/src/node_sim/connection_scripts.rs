@@ -69,7 +69,8 @@ pub fn a_burst_of_long_replies_closes_no_client(random: Rng, trace: Trace) {
     script.until_done(0, &format!("SETRANGE long {} x", BYTES - 1));
     script.pass(8_000_000); // the group has gone to its preferred leader
     let leader = script.leader().expect("the group is calm");
-    for (machine, long) in [(leader, "GETEX long EX 1000"), (1 - leader, "GET long")] {
+    let from_script = r#"EVAL "return redis.call('GET', KEYS[1])" 1 long"#;
+    for (machine, long) in [(leader, "GETEX long EX 1000"), (1 - leader, from_script)] {
         let lines = format!("INCR n\r\nINCR n\r\nINCR n\r\n{long}");
         let ask = |_| script.world.ask_unread(client_address(machine, 0), &lines);
         let connections = Vec::from_iter((0..CLIENTS).map(ask));

@@ -184,6 +184,7 @@ impl<D: Disk> Shard<D> {
     ) -> Result<(), Fatal> {
         self.turn.begin(now);
         self.turn.awaits_readers = self.turn.directory.reply_backlog.is_full() || self.peers.are_links_full();
+        self.peers.apply_back_pressure(&mut self.turn);
         self.front.begin_turn(now);
         self.log.note_time(now);
         // The disk's results come first: durable batches commit entries and make room for new ones.

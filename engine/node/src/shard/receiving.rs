@@ -145,6 +145,7 @@ impl<D: Disk> Shard<D> {
             }
             Note::Echo(echo) => self.peers.handle_echo(self.turn.now, link, echo),
             Note::Hashes(hashes) => self.groups.handle_hashes(&self.turn, &mut self.peers, link, hashes),
+            Note::HoldAnswers(holds) => self.peers.hold_answers(link, holds),
             Note::WantsSetup => self.peers.send_setup(&self.turn, link),
             Note::Process(process) => {
                 if self.turn.shard == 0 && self.can_store_vote() {

@@ -144,6 +144,11 @@ impl Turn {
         self.awaits_readers && group != GroupId(0) && !runtime::mutant!("replies.groups_never_pause")
     }
 
+    /// Asks for a turn that looks whether the long answers have left. No other shard would wake this one.
+    pub(super) fn poll_backlog_soon(&mut self) {
+        self.wake_by(self.now + Duration::from_millis(1));
+    }
+
     /// Puts the node's newest setup in force.
     pub(super) fn adopt_setup(&mut self) {
         self.setup = Rc::new(self.directory.access.valid());

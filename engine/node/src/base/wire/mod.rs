@@ -49,6 +49,8 @@ pub(crate) enum Note {
     WantsSetup,
     /// The hashes of the sender's replica of a group.
     Hashes(Hashes),
+    /// Whether the receiver is to hold its long answers, because the sender's clients have no room for them.
+    HoldAnswers(bool),
 }
 
 const _: () =

@@ -106,6 +106,8 @@ pub(super) struct PeerLink {
     pub(super) link: Option<Box<Link<SocketId>>>,
     pub(super) outbox: Outbox,
     pub(super) notes: Vec<Note>,
+    /// The peer is to hold its long answers, by a note on the present connection.
+    pub(super) is_asked_to_hold: bool,
     pub(super) heard: Option<Heard>,
     pub(super) round_trips: RoundTrips,
     /// Replicas with messages or entries for the peer, each once.

@@ -4,6 +4,7 @@
 //! Outputs: socket actions, [`LinkEvent`]s, received frames, the time that a quorum agrees on.
 
 mod asking;
+mod back_pressure;
 mod clocks;
 mod frames;
 mod guests;
@@ -105,6 +106,8 @@ pub(crate) struct Peers {
     reply_bytes_max: usize,
     /// A long answer has been queued since the outboxes were last found to have room.
     has_long_answers: bool,
+    /// This node's clients had no room for long answers at the start of the turn.
+    lacks_room: bool,
 }
 
 impl Peers {
@@ -161,6 +164,7 @@ impl Peers {
                 settings.directory.placement.shards,
             ),
             has_long_answers: false,
+            lacks_room: false,
             grace_until: Time(0),
             clocks: Clocks::new(wall_clock),
         }
@@ -375,17 +379,6 @@ impl Peers {
         }
     }
 
-    /// Whether too many bytes of answers wait for frames. A peer that has fallen silent holds up nobody.
-    #[inline]
-    pub(super) fn are_links_full(&mut self) -> bool {
-        if self.has_long_answers {
-            let heard = (0..self.links.len()).filter(|link| self.is_up(*link));
-            let bytes: usize = heard.map(|link| self.links[link].outbox.waiting_reply_bytes()).sum();
-            self.has_long_answers = bytes > self.reply_bytes_max;
-        }
-        self.has_long_answers
-    }
-
     /// The link that `socket` belongs to.
     fn link_of_socket(&self, socket: SocketId) -> Option<usize> {
         self.links
@@ -561,6 +554,7 @@ impl Peers {
                 (state.up, state.heartbeat) = (false, Queued::No);
                 self.directory.nodes.set_connected(peer.node, (peer.shard, self.shard), false);
                 (state.loaded, state.notes, state.round_trips) = Default::default();
+                state.is_asked_to_hold = false;
                 if peer.shard == 0 {
                     self.incarnations.retain(|(known, _)| *known != peer.node);
                 }

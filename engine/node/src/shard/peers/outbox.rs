@@ -10,7 +10,7 @@ use raft::{GroupId, Time};
 use super::long_answers::{Arriving, Leaving, PIECE_BYTES};
 use crate::base::wire::{Body, Call, CallKind, Reply, older};
 use crate::request::{Encode, Kind, Outcome, Owner, RequestHead, Routing, Silence, Unanswered};
-use crate::shard::answers::LONG_ANSWER_BYTES;
+use crate::shard::answers::{LONG_ANSWER_BYTES, SPECULATIVE_BYTES_MAX};
 
 /// The most unanswered requests on a link: enough for 64 connections with 128 pipelined requests each.
 const CALLS_MAX: usize = 16_384;
@@ -66,6 +66,8 @@ pub(crate) struct Outbox {
     /// The length of the prefix of `reply_bytes` that is in frames already.
     framed_reply_bytes: usize,
     leaving: Leaving,
+    /// The peer's clients have no room, so answers above [`SPECULATIVE_BYTES_MAX`] wait in `leaving`.
+    pub(super) holds_long_answers: bool,
     arriving: Arriving,
     /// The most bytes of answers that wait for frames, and of one that arrives.
     reply_bytes_max: usize,
@@ -95,6 +97,7 @@ impl Outbox {
             reply_bytes: Vec::new(),
             framed_reply_bytes: 0,
             leaving: Leaving::default(),
+            holds_long_answers: false,
             arriving: Arriving::default(),
             reply_bytes_max,
             congested_until: Time(0),
@@ -206,7 +209,11 @@ impl Outbox {
         let other_bytes = self.fill_calls(body, tail, other_bytes, now);
         let start = tail.len();
         self.fill_replies(body, tail, other_bytes);
-        if other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX {
+        let pieces_end = tail.len() + PIECE_BYTES;
+        while self.has_pieces()
+            && tail.len() < pieces_end
+            && other_bytes + tail.len() + PIECE_BYTES + ALIGN <= TAIL_BYTES_MAX
+        {
             body.replies.extend(self.leaving.next_piece(tail));
         }
         if tail.len() - start >= FULL_FRAME_BYTES {
@@ -262,6 +269,10 @@ impl Outbox {
         let mut bytes = 0;
         while let Some(reply) = self.replies.front() {
             let reply_bytes = reply.bytes as usize;
+            if self.holds_long_answers && reply_bytes > SPECULATIVE_BYTES_MAX {
+                self.set_next_reply_aside();
+                continue;
+            }
             let full = bytes > 0 && bytes + reply_bytes > FRAME_CALL_BYTES_MAX;
             if full || other_bytes + tail.len() + reply_bytes > TAIL_BYTES_MAX {
                 break;
@@ -280,6 +291,15 @@ impl Outbox {
             self.reply_bytes.drain(..self.framed_reply_bytes);
             self.framed_reply_bytes = 0;
         }
+    }
+
+    /// Moves the next answer behind the long ones, so that the short ones pass it.
+    #[cold]
+    fn set_next_reply_aside(&mut self) {
+        let Reply { sequence, outcome, bytes } = self.replies.pop_front().expect("an answer waits");
+        let answer = self.reply_bytes[self.framed_reply_bytes..][..bytes as usize].to_vec();
+        self.framed_reply_bytes += answer.len();
+        self.leaving.push(sequence, Outcome::from_wire(outcome.expect("it is no piece")), answer);
     }
 
     /// The queues' sizes and limits.
@@ -309,17 +329,17 @@ impl Outbox {
 
     /// Whether an answer waits for a frame, or may not have reached the peer yet.
     pub(crate) fn owes_answers(&self, now: Time) -> bool {
-        self.has_replies() || now < self.delivered_at
+        !self.replies.is_empty() || self.leaving.bytes() > 0 || now < self.delivered_at
     }
 
-    /// Whether an answer waits for a frame.
-    fn has_replies(&self) -> bool {
-        !self.replies.is_empty() || self.leaving.bytes() > 0
+    /// Whether a piece of a long answer may leave.
+    fn has_pieces(&self) -> bool {
+        self.leaving.bytes() > 0 && !self.holds_long_answers
     }
 
-    /// Whether a request or an answer waits for a frame.
+    /// Whether a request or an answer may go into a frame.
     pub(crate) fn is_pending(&self) -> bool {
-        !self.calls.is_empty() || self.has_replies()
+        !self.calls.is_empty() || !self.replies.is_empty() || self.has_pieces()
     }
 
     /// Notes that a frame with `bytes` of answers has come. A full one keeps the other answers from being overdue.
@@ -401,6 +421,7 @@ impl Outbox {
         self.replies.clear();
         (self.reply_bytes, self.framed_reply_bytes) = (Vec::new(), 0);
         (self.leaving, self.arriving) = Default::default();
+        self.holds_long_answers = false;
         self.give_up()
     }
 
@@ -558,6 +579,19 @@ mod tests {
         }
         assert!(answers == [(1, b"+OK".to_vec()), (0, long)]);
         assert!(leader.owes_answers(now) && !leader.owes_answers(now + DELIVERY_TIME), "a stop waits for it");
+    }
+
+    #[test]
+    fn only_short_answers_leave_while_the_peer_has_no_room() {
+        let mut outbox = Outbox::new(0, 64 << 20);
+        for (sequence, bytes) in (0..).zip([100 << 10, 2 * PIECE_BYTES, 3, 200 << 10]) {
+            outbox.reply(sequence, Outcome::Done, vec![0; bytes].into(), true);
+        }
+        outbox.holds_long_answers = true;
+        assert_eq!(frames(&mut outbox, 0), [3]);
+        assert!(outbox.owes_answers(Time::NEVER), "a stop waits for the held ones");
+        outbox.holds_long_answers = false;
+        assert_eq!(frames(&mut outbox, 0), [PIECE_BYTES + 4, PIECE_BYTES, 300 << 10]);
     }
 
     fn aligned(body: &Body) -> rkyv::util::AlignedVec {

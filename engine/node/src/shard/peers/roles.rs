@@ -100,6 +100,7 @@ impl Peers {
             link: Some(Box::new(link)),
             outbox,
             notes: Vec::new(),
+            is_asked_to_hold: false,
             heard: self.heard_before_start(peer.node),
             round_trips: Default::default(),
             pending: Vec::new(),

@@ -27,9 +27,6 @@ use crate::shard::turn::Turn;
 /// The most rounds that a replica applies in series within one turn.
 const ROUNDS_PER_TURN_MAX: u32 = 8;
 
-/// How often a paused group looks whether its answers have left. No other shard would wake it.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(1);
-
 /// Runs the applications of a shard's replicas. It borrows all that applying may reach.
 pub(crate) struct Applier<'t, D: Disk> {
     pub(crate) turn: &'t mut Turn,
@@ -91,7 +88,7 @@ impl<D: Disk> Applier<'_, D> {
     fn await_readers(&mut self, number: usize) {
         self.note_work(number, self.turn.now);
         self.groups.mark_dirty(number);
-        self.turn.wake_by(self.turn.now + PAUSE_CHECK_INTERVAL);
+        self.turn.poll_backlog_soon();
     }
 
     /// Tells replicas the facts of their node.

@@ -25,9 +25,8 @@ use runtime::Disk;
 use super::router::{Cause, Hop, Router, Target};
 use super::{Groups, Replica};
 use crate::request::{
-    Kind, Offer, Offers, Outcome, Owner, ReplyTo, Request, RequestHead, Retry, Silence, Unanswered, encoded,
+    Kind, Offer, Offers, Outcome, ReplyTo, Request, RequestHead, Retry, Unanswered, encoded,
 };
-use crate::shard::answers::SPECULATIVE_BYTES_MAX;
 use crate::shard::groups::replica::forking::is_bundle_of_scripts;
 use crate::shard::log::ShardLog;
 use crate::shard::peers::{Answered, Peers};
@@ -163,12 +162,6 @@ impl<D: Disk> Intake<'_, D> {
             self.groups.poll(self.turn, self.peers, group);
         }
         let (replica, router) = self.groups.parts(group);
-        // A long answer would be postponed again.
-        if self.turn.pauses(group) && self.turn.directory.reply_backlog.has_full_shard() {
-            router.note_progress(self.turn);
-            self.groups.lacked_room = true;
-            return 0;
-        }
         // The requests of a guest depend on none of these.
         let (unix_ms, standing, has_locks) = replica.map_or((None, Standing::Joining, false), |replica| {
             (replica.unix_ms(self.peers, self.turn.now), replica.raft().standing(), replica.has_locks())
@@ -202,33 +195,10 @@ impl<D: Disk> Intake<'_, D> {
 
     /// Handles the answer of the node `from` to a forwarded request.
     pub(crate) fn handle_reply(&mut self, from: NodeId, group: GroupId, answered: Answered<'_>) {
-        if answered.bytes.len() > SPECULATIVE_BYTES_MAX && self.postpone_answer(group, answered.sequence) {
-            return;
-        }
         if let Some(hosted) = self.groups.hosted.get_mut(group) {
             hosted.router.handle_reply(self.turn, from, answered);
             self.groups.mark_group(group);
         }
-    }
-
-    /// Treats a long answer as lost if this node's clients have no room for it, and it can be had again: a
-    /// read is repeated, and the replica answers a write when it applies the entry. Returns whether it has.
-    #[cold]
-    fn postpone_answer(&mut self, group: GroupId, sequence: u64) -> bool {
-        if !self.turn.directory.reply_backlog.has_full_shard() || self.groups.router(group).is_none() {
-            return false;
-        }
-        let (replica, router) = self.groups.parts(group);
-        let can_wait = router.forwarded().recoverable(sequence).is_some_and(|request| {
-            request.head.kind == Kind::Read
-                || replica.is_some_and(|replica| replica.is_never_decided(request.offer()))
-        });
-        if can_wait {
-            router.note_progress(self.turn);
-            let owner = Owner::Router(group);
-            self.handle_unanswered(group, Unanswered { sequence, owner, silence: Silence::Lost });
-        }
-        can_wait
     }
 
     /// Handles a forwarded request that gets no answer.

@@ -120,12 +120,6 @@ impl Replica {
         can_join && (runtime::mutant!("decide.read_skips_time") || time().is_none())
     }
 
-    /// Whether a leader appends a write in any state, so that every replica can make its reply.
-    pub(crate) fn is_never_decided(&self, (head, body): Offer<'_>) -> bool {
-        let verdict = self.verdict(head, body, Pending { growth: u64::MAX, ..Pending::default() });
-        head.kind == Kind::Write && matches!(verdict, Verdict::Append { .. } | Verdict::Stores { .. })
-    }
-
     fn verdict(&self, head: &RequestHead, body: &dyn Encode, pending: Pending<'_>) -> Verdict {
         if head.kind != Kind::Write || body.is_light() {
             return Verdict::APPEND;

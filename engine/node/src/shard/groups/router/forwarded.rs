@@ -257,20 +257,6 @@ impl Forwarded {
         Some(self.request(self.find(sequence)?).0)
     }
 
-    /// A copy of a client's request that survives the loss of its answer. The own log shows an identified
-    /// write, and a read can be repeated if no request of its connection follows it.
-    pub(crate) fn recoverable(&self, sequence: u64) -> Option<Request> {
-        let place = self.find(sequence)?;
-        let Open { head, state, .. } = self.list[place];
-        let connection = Some(head.reply_to.connection()?);
-        let survives = match head.kind {
-            Kind::Write => self.term().is_some() && !self.are_of_guest(),
-            Kind::Read => self.list.range(place + 1..).all(|it| it.head.reply_to.connection() != connection),
-            _ => false,
-        };
-        (survives && state == State::Awaited).then(|| self.request(place).0)
-    }
-
     /// Takes the leader's answer, and returns where it goes if it is the request's outcome.
     pub(crate) fn handle_answer(&mut self, sequence: u64, outcome: Outcome) -> Option<ReplyTo> {
         let place = self.find(sequence)?;
