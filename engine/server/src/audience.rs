@@ -55,6 +55,8 @@ pub(crate) struct Tables {
     /// The own names whose counts have changed since the other nodes were told.
     pub(crate) untold: BTreeSet<Name>,
     pub(crate) others: BTreeMap<NodeId, Remote>,
+    /// This node is on the side of a partition that exchanges no messages.
+    pub(crate) is_in_minority: bool,
 }
 
 impl Tables {
@@ -92,11 +94,13 @@ impl Audience {
 }
 
 impl Receivers for Audience {
-    fn count(&self, sort: Sort, channel: &[u8]) -> u64 {
+    fn count(&self, sort: Sort, channel: &[u8]) -> Option<u64> {
         let (tables, name) = (self.lock(), (sort, channel.to_vec()));
+        if tables.is_in_minority && !runtime::mutant!("messages.minority_script_publishes") {
+            return None;
+        }
         let others = tables.others.values().filter(|remote| !remote.is_away);
-        others.fold(tables.own.receivers(&name), |sum, remote| {
-            sum.saturating_add(remote.counts.receivers(&name))
-        })
+        let counts = others.map(|remote| remote.counts.receivers(&name));
+        Some(counts.fold(tables.own.receivers(&name), u64::saturating_add))
     }
 }

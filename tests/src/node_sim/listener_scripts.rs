@@ -169,6 +169,10 @@ pub fn no_side_of_a_partition_silences_a_listener(mut random: Rng, trace: Trace)
         if !is_new {
             let counts = [0, 3].map(|machine| script.ask_at_once(machine, "PUBLISH news last"));
             script.claim(counts == [Some(Value::Integer(1)), None], &format!("PUBLISH answers {counts:?}"));
+            let before = script.get(3, "{d}n");
+            listeners.publish_in_script(&mut script, 3, "{d}n");
+            let after = script.get(3, "{d}n");
+            script.claim(before.is_some() && after == before, "a script has published in the minority");
         }
         listeners.check(&mut script);
     }

@@ -227,6 +227,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("notices.write_overtakes", "the reply to a tracking client leaves without earlier invalidations"),
     ("notices.commit_overtaken", "a PONG overtakes the invalidation of an acknowledged write over groups"),
     ("messages.minority_serves", "a node in a minority keeps its subscribers, which hear nothing"),
+    (
+        "messages.minority_script_publishes",
+        "a script in a minority succeeds, and most nodes miss its message",
+    ),
     ("messages.need_no_quorum", "a message that no other node has confirmed is acknowledged"),
     ("messages.rank_ignored", "the message of a script overtakes that of an earlier one from another node"),
     ("request.fence_not_awaited", "a write in doubt is sent again before the log up to the fence is applied"),
@@ -620,6 +624,7 @@ pub const PLAYED: &[(&str, Play)] = &[
     ("notices.write_overtakes", listener_scripts::invalidations_keep_up_with_replies),
     ("notices.commit_overtaken", race_scripts::a_pong_follows_the_invalidation_of_a_transaction),
     ("messages.minority_serves", listener_scripts::no_side_of_a_partition_silences_a_listener),
+    ("messages.minority_script_publishes", listener_scripts::no_side_of_a_partition_silences_a_listener),
     ("messages.need_no_quorum", message_scripts::a_message_needs_a_quorum),
     ("messages.rank_ignored", message_scripts::scripts_of_all_nodes_publish_in_the_order_of_their_writes),
     ("request.fence_not_awaited", failover_scripts::a_change_of_leader_is_no_event),

@@ -50,8 +50,9 @@ impl Sort {
 
 /// The subscribers of all nodes, as a leader knows them.
 pub trait Receivers: std::fmt::Debug {
-    /// How many subscribers get a message of this channel.
-    fn count(&self, sort: Sort, channel: &[u8]) -> u64;
+    /// How many subscribers get a message of this channel. `None`: this node is in the minority of a
+    /// partition, and the subscribers of the other side would miss the message unawares.
+    fn count(&self, sort: Sort, channel: &[u8]) -> Option<u64>;
 }
 
 /// What all shards of all nodes are told, or asked.

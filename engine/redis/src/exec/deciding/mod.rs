@@ -43,6 +43,10 @@ const ROUND_TIME_MAX: Duration = Duration::from_millis(50);
 /// The messages that one request publishes, which wait in memory until it is committed.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
+/// The refusal of a request that publishes in the minority of a partition.
+const OUTNUMBERED: &str =
+    "CLUSTERDOWN the leader reaches too few nodes to publish a message; nothing was applied, try again";
+
 /// Up to this many bytes of messages travel with their reply. The leader sends more itself, one message at a time.
 const CARRIED_BYTES_MAX: usize = 16 << 20;
 
@@ -437,7 +441,9 @@ impl<'a, 'k> Decision<'a, 'k> {
             let limit = PUBLISHED_BYTES_MAX >> 20;
             self.refused = Some(format!("ERR it publishes more than {limit} MiB; nothing was changed"));
         }
-        let count = self.leader.receivers.as_ref().map_or(0, |receivers| receivers.count(sort, args[1]));
+        let count =
+            self.leader.receivers.as_ref().map_or(Some(0), |receivers| receivers.count(sort, args[1]));
+        let count = count.ok_or_else(|| self.refused.insert(OUTNUMBERED.to_owned()).clone())?;
         reply::integer(out, i64::try_from(count).unwrap_or(i64::MAX));
         Ok(())
     }

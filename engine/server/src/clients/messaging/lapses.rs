@@ -12,6 +12,10 @@ use node::directory::{Contact, Lapse, Side};
 /// The lack of a majority counts after this many reviews, as the lack of all quorums does.
 const OUTNUMBERED_AFTER: u32 = 30;
 
+/// Scripts and transactions in a minority publish nothing after this many. The other side dismisses its
+/// subscribers later, so those that connect again miss no message.
+const PUBLISHING_ENDS_AFTER: u32 = 10;
+
 /// What this node did not hear at the last review.
 #[derive(Default)]
 pub(super) struct Gaps {
@@ -63,6 +67,10 @@ impl Clients {
             && !runtime::mutant!("messages.minority_serves");
         gaps.outnumbered = if is_outnumbered { gaps.outnumbered.saturating_add(1) } else { 0 };
         let is_in_minority = side == Side::Minority && gaps.outnumbered >= OUTNUMBERED_AFTER;
+        if self.shard == 0 {
+            self.shared.audience.lock().is_in_minority =
+                side == Side::Minority && gaps.outnumbered >= PUBLISHING_ENDS_AFTER;
+        }
         if is_in_minority || gaps.outnumbered == OUTNUMBERED_AFTER {
             self.dismiss(hears_messages);
         }
