@@ -241,7 +241,8 @@ pub fn a_read_is_not_repeated_behind_its_write(mut random: Rng, trace: Trace) {
     let mut script = Script::begin(random.fork(), trace, 3, |profile| profile.older = 3);
     let leader = calm_leader(&mut script);
     let through = (leader + 1) % 3;
-    script.hear_late(through, through, 200_000);
+    // The leader has both requests at once, and can answer neither before the links are reset.
+    script.world.weather.slow(|from, _| if from == leader { 200_000 } else { 0 });
     script.send(through, &lines(&["GET k", "SET k new"]));
     script.pass(100_000);
     script.heal();

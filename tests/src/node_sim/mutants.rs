@@ -415,7 +415,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("moving.key_not_sent_again", "a key that changes after it was copied is not sent again"),
     ("moving.part_not_sent_again", "a part that changes after it was copied is not sent again"),
-    ("extract.loses_deadlines", "an extract lacks the index of deadlines"),
+    ("extract.loses_deadlines", "an extract lacks the indexes of deadlines"),
     ("extract.keeps_disowned_value", "a large value counts as extracted after it has left its key"),
     ("extract.of_old_checkpoint", "an extract is made of a checkpoint from before its survey"),
     ("extract.empty_replica_leads", "an empty replica leads a group that is to begin with an extract"),

@@ -73,9 +73,10 @@ impl Sieve for SlotSieve {
             PARTS..FIELD_DEADLINES => {
                 saved_part(item.key, item.value).is_some_and(|(id, ..)| self.ids.contains(&id))
             }
-            FIELD_DEADLINES..OWNERS => names_own(1 + DEADLINE_BYTES),
             OWNERS => names_own(1),
-            _ => names_own(DEADLINE_BYTES) && !runtime::mutant!("extract.loses_deadlines"),
+            _ if runtime::mutant!("extract.loses_deadlines") => false,
+            FIELD_DEADLINES..OWNERS => names_own(1 + DEADLINE_BYTES),
+            _ => names_own(DEADLINE_BYTES),
         }
     }
 
