@@ -108,6 +108,23 @@ pub struct Effect<'b> {
 }
 
 impl Effect<'_> {
+    /// An effect that changes nothing but the head.
+    #[inline]
+    fn new(head: Head) -> Self {
+        Effect {
+            writes: Writes::default(),
+            changes: Vec::new(),
+            reply: Vec::new(),
+            dropped_timer: None,
+            head,
+            hash: None,
+            hashes: &[],
+            dated_at: 0,
+            tail: Tail::Stays,
+            place: None,
+        }
+    }
+
     /// The keys that are written behind `writes`, and stored with the entry's revision.
     #[doc(hidden)]
     pub fn dated(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
@@ -377,19 +394,7 @@ impl<M: Machine> Runner<M> {
             true
         };
         let dropped_timer = (!dropped.is_empty()).then(|| Reserved::parts(dropped).1);
-        let (writes, changes, hash, dated_at, place) = Default::default();
-        let mut effect = Effect {
-            writes,
-            changes,
-            reply,
-            dropped_timer,
-            head,
-            hash,
-            hashes,
-            dated_at,
-            tail: Tail::Stays,
-            place,
-        };
+        let mut effect = Effect { reply, dropped_timer, hashes, ..Effect::new(head) };
         effect.complete(self, tx, &logged, has_run.then_some(id.index.0));
         if let (Some(place), None) = (&logged.place, misplaced) {
             self.lanes.make_room(entry.unix_ms, place, &mut effect.writes);

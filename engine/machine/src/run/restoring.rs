@@ -2,7 +2,6 @@
 //! programs may remember the revisions of those lost changes. So the restored group counts on from above
 //! them, and forgets its history: a watch from any earlier revision learns that it must read anew.
 
-use super::history::Tail;
 use super::{Effect, Runner, Versions};
 use crate::call::request::Logged;
 use crate::definition::Machine;
@@ -20,19 +19,8 @@ impl<M: Machine> Runner<M> {
             dating.last_change = head.revision;
         }
         head.history.forget_up_to(head.revision);
-        let (mut writes, changes, reply, dropped_timer, hash, hashes, dated_at, place) = Default::default();
-        head.forget_arrivals(&mut writes);
-        Effect {
-            writes,
-            changes,
-            reply,
-            dropped_timer,
-            head,
-            hash,
-            hashes,
-            dated_at,
-            tail: Tail::Stays,
-            place,
-        }
+        let mut effect = Effect::new(head);
+        effect.head.forget_arrivals(&mut effect.writes);
+        effect
     }
 }
