@@ -37,7 +37,8 @@ const UNREAD_BYTES_MAX: usize = 1 << 20;
 /// The alert `protocol_version`, as clients of every version understand it.
 const NO_TLS_HERE: &[u8] = &[0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 70];
 
-const TLS_ONLY: &[u8] = b"-ERR this node serves clients under TLS only (with redis-cli: --tls)\r\n";
+const TLS_ONLY: &[u8] =
+    b"-ERR this node serves clients under TLS only (with redis-cli or ringraft: --tls)\r\n";
 
 /// The kind of the other end of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
