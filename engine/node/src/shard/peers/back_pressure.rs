@@ -11,12 +11,16 @@ use crate::shard::turn::Turn;
 const HELD_ANSWERS: Feature = Feature { what: "holding answers back", needs: Level(5) };
 
 impl Peers {
-    /// Sends the peers any change of this node's room for replies.
+    /// Sends the peers any change of this node's room for replies. A node that stops holds no answer, since
+    /// it would be lost.
     #[inline]
     pub(in crate::shard) fn apply_back_pressure(&mut self, turn: &mut Turn) {
         let lacks_room = self.directory.reply_backlog.has_full_shard();
         if std::mem::replace(&mut self.lacks_room, lacks_room) || lacks_room {
             self.send_room(turn);
+        }
+        if turn.is_stopping {
+            (0..self.links.len()).for_each(|link| self.hold_answers(link, false));
         }
     }
 

@@ -45,7 +45,7 @@ const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
 /// The refusal of a request that publishes in the minority of a partition.
 const OUTNUMBERED: &str =
-    "CLUSTERDOWN the leader reaches too few nodes to publish a message; nothing was applied, try again";
+    "CLUSTERDOWN too few nodes are in reach to publish a message; nothing was applied, try again";
 
 /// Up to this many bytes of messages travel with their reply. The leader sends more itself, one message at a time.
 const CARRIED_BYTES_MAX: usize = 16 << 20;
