@@ -31,9 +31,9 @@ fn with_cold_keys_and(random: &mut Rng, trace: Trace, change: fn(&mut Profile)) 
     (script, nodes, value)
 }
 
-/// The blocks that the first machine has loaded since its start.
-fn loaded(script: &mut Script) -> u64 {
-    script.world.machines[0].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
+/// The blocks that a machine has loaded since its start. Reads that block its shard do not count.
+fn loaded(script: &mut Script, machine: usize) -> u64 {
+    script.world.machines[machine].running().map_or(0, |node| node.metrics(0).blocks_brought_total.get())
 }
 
 /// The size of all keys, as a machine knows it.
@@ -95,13 +95,13 @@ pub fn reads_do_not_starve_without_a_cache(mut random: Rng, trace: Trace) {
         script.pass(1000 * MS);
     }
     let (before, mut reads) =
-        (loaded(&mut script), Vec::from_iter((0..READS).map(|key| format!("GETRANGE k{key} 0 0"))));
+        (loaded(&mut script, 0), Vec::from_iter((0..READS).map(|key| format!("GETRANGE k{key} 0 0"))));
     random.shuffle(&mut reads);
     script.send_aside(0, &reads.join("\r\n"));
     reads.reverse();
     let replies = script.pipeline(0, &reads);
     script.claim(replies == vec![bulk("x"); READS], &format!("the reads give {replies:?}"));
-    let blocks = loaded(&mut script) - before;
+    let blocks = loaded(&mut script, 0) - before;
     script.claim(
         (READS as u64 / 2..2 * READS as u64 * BLOCKS_PER_READ_MAX).contains(&blocks),
         &format!("{blocks} blocks were loaded"),
@@ -380,7 +380,7 @@ pub fn a_weighed_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
 pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Trace) {
     const OVERWRITE: &str = "EVAL \"for i=0,39 do redis.call('SET','k'..i,string.rep('x',60000)) end\" 2 a b";
     let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
-    // Among so many keys the cold ones cause no count, which would load them and correct their sizes.
+    // Among so many keys the cold ones cause no count, which would load them too.
     script.until_done(0, &format!("MSET{}", String::from_iter((0..1000).map(|key| format!(" s{key} 1")))));
     script.until_done(
         0,
@@ -388,10 +388,13 @@ pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Tr
     );
     (0..nodes).for_each(|machine| script.save(machine));
     script.pass(2000 * MS);
+    let loaded_before = Vec::from_iter((0..nodes).map(|machine| loaded(&mut script, machine)));
     let reply = script.ask_at_once(0, OVERWRITE);
     script.claim(reply == Some(Value::Null), &format!("the script gives {reply:?}"));
     script.pass(2000 * MS);
-    for machine in 0..nodes {
+    for (machine, before) in loaded_before.into_iter().enumerate() {
+        let has_loaded = loaded(&mut script, machine) > before;
+        script.claim(has_loaded, &format!("machine {machine} has blocked its shard to read the old values"));
         let bytes = dataset_bytes(&mut script, machine);
         script.claim(bytes >= 40 * 60_000, &format!("machine {machine} has {bytes} bytes"));
     }
@@ -485,11 +488,11 @@ pub fn cold_values_are_freed_in_a_small_cache(mut random: Rng, trace: Trace) {
     }
     script.save(0);
     script.pass(3000 * MS);
-    let before = loaded(&mut script);
+    let before = loaded(&mut script, 0);
     // The first hash stays, so that its blocks lie between the records of the deleted ones and their parts.
     write_all(&mut script, &Vec::from_iter((1..HASHES).map(|hash| format!("DEL h{hash}"))));
     script.pass(20_000 * MS);
-    let blocks = loaded(&mut script) - before;
+    let blocks = loaded(&mut script, 0) - before;
     script.claim((1..BLOCKS_MAX).contains(&blocks), &format!("{blocks} blocks were loaded"));
     script.end();
 }
@@ -508,20 +511,20 @@ pub fn pages_that_the_system_takes_back_are_loaded_aside(mut random: Rng, trace:
     script.world.machines[0].running().into_iter().for_each(|node| node.take_pages_back());
     script.pass(110 * MS);
 
-    let before = loaded(&mut script);
+    let before = loaded(&mut script, 0);
     script.disk(0).freeze_reads_until(script.now_us() + 400 * MS);
     script.send_aside(0, "GET k0");
     ["GET hot", "SET k1 new"].into_iter().for_each(|line| claim_at_once(&mut script, 0, line));
     let replies = script.pipeline(0, &Vec::from_iter(keys[2..].iter().map(|key| format!("GET {key}"))));
     script.claim(replies == vec![bulk(&value); keys.len() - 2], "the keys have other values");
-    let blocks = loaded(&mut script) - before;
+    let blocks = loaded(&mut script, 0) - before;
     script.claim(blocks >= keys.len() as u64 / 3, &format!("only {blocks} blocks were loaded again"));
 
     script.world.machines[0].running().into_iter().for_each(|node| node.take_pages_back());
     script.pass(60_000 * MS);
-    let before = loaded(&mut script);
+    let before = loaded(&mut script, 0);
     script.pipeline(0, &Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
-    let blocks = loaded(&mut script) - before;
+    let blocks = loaded(&mut script, 0) - before;
     script.claim(blocks == 0, &format!("{blocks} blocks have not come back by themselves"));
     script.end();
 }
@@ -543,12 +546,12 @@ pub fn commands_with_many_keys_do_not_load_too_far_ahead(mut random: Rng, trace:
     let delete =
         |some| format!("DEL{}", String::from_iter((0..20).map(|key| format!(" d{}", 20 * some + key))));
     let (before, replies) =
-        (loaded(&mut script), script.pipeline(0, &Vec::from_iter((0..KEYS / 20).map(delete))));
+        (loaded(&mut script, 0), script.pipeline(0, &Vec::from_iter((0..KEYS / 20).map(delete))));
     script.claim(
         replies.iter().all(|reply| *reply == Value::Integer(20)),
         &format!("the deletes give {replies:?}"),
     );
-    let blocks = loaded(&mut script) - before;
+    let blocks = loaded(&mut script, 0) - before;
     script.claim(blocks < 3 * KEYS, &format!("{blocks} blocks were loaded"));
     script.end();
 }
@@ -638,9 +641,9 @@ fn claim_lasting_keys(script: &mut Script, machine: usize) {
 /// Thousands of cold keys expire in one millisecond. The leader takes them in their own order, and so loads far fewer blocks than keys.
 pub fn a_mass_expiry_reads_each_block_about_once(mut random: Rng, trace: Trace) {
     let (mut script, _) = at_a_mass_expiry(&mut random, trace);
-    let before = loaded(&mut script);
+    let before = loaded(&mut script, 0);
     script.pass(10_000 * MS);
-    let (count, blocks) = (expired(&mut script, 0), loaded(&mut script) - before);
+    let (count, blocks) = (expired(&mut script, 0), loaded(&mut script, 0) - before);
     script.claim(count == EXPIRING_KEYS / 100 * 99 + 1, &format!("{count} keys have expired"));
     script.claim(blocks < EXPIRING_KEYS / 8, &format!("{blocks} blocks were loaded"));
     claim_lasting_keys(&mut script, 0);

@@ -313,17 +313,16 @@ pub fn keys_expire_beside_a_stuck_lock(mut random: Rng, trace: Trace) {
     script.until_done(0, "CONFIG SET notify-keyspace-events Ex");
     script.send(0, &lines(&["SUBSCRIBE __keyevent@0__:expired"]));
     script.pass(100_000);
-    // The free key expires when the removals have long made up for all others, and are short again.
-    ask(&mut script, 0, "SET {d}k 0; SET {b}locked 1 PX 2000; SET {b}free 1 PX 7000");
-    // A store that has flushed keeps the deleted deadlines, and a range must get past more of those than it may have.
-    (0..3).for_each(|machine| script.save(machine));
+    ask(&mut script, 0, "SET {d}k 0; SET {b}locked 1 PX 2000; SET {b}free 1 PX 3000");
     for some in 0..4 {
         let pairs = String::from_iter((0..1500).map(|key| format!(" {{b}}{} 1", 1500 * some + key)));
         ask(&mut script, 0, &format!("MSETEX 1500{pairs} PX 2000"));
     }
+    // Deadlines in a file leave tombstones, and a range must get past more of those than it may have.
+    (0..3).for_each(|machine| script.save(machine));
     (3..6).for_each(|machine| script.slow_log(machine, 20_000_000));
     script.send_aside(0, "MULTI\r\nPERSIST {b}locked\r\nSET {d}k 1\r\nEXEC");
-    script.pass(8_000_000);
+    script.pass(7_000_000);
     let expired =
         Vec::from_iter(script.replies(0).iter().skip(1).filter_map(|push| push.items()?.last()?.text()));
     let named = Vec::from_iter(expired.iter().filter(|key| key[3..].parse::<u32>().is_err()));

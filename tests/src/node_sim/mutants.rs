@@ -111,7 +111,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     ("save.idle_log_stays", "a start replays a long log although the writes had paused"),
     ("save.idle_cuts_off_follower", "after a pause of the writes an absent follower needs a snapshot"),
-    ("commit.long_body_is_unread", "followers do not weigh the cold keys that a large transaction replaces"),
+    ("commit.long_body_is_unread", "followers block on the cold keys that a large transaction replaces"),
     (
         "removals.blocks_are_not_loaded",
         "an idle leader evicts and expires no key whose block is on the disk alone",
