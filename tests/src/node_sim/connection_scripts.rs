@@ -54,8 +54,8 @@ pub fn a_wait_ends_with_its_replicas_or_its_client(mut random: Rng, trace: Trace
     script.end();
 }
 
-/// Clients ask at one moment for more than a small node can hold, and read only after a second. Their short
-/// commands open the window, so that all start at once. Each gets its reply, at the leader and at a follower.
+/// Clients ask at one moment for more than a small node can hold, and read only after a second. Each gets its
+/// reply, at the leader and at a follower.
 pub fn a_burst_of_long_replies_closes_no_client(random: Rng, trace: Trace) {
     const CLIENTS: u64 = 32;
     const BYTES: u64 = 8 << 20;
@@ -71,7 +71,8 @@ pub fn a_burst_of_long_replies_closes_no_client(random: Rng, trace: Trace) {
     let leader = script.leader().expect("the group is calm");
     let from_script = r#"EVAL "return redis.call('GET', KEYS[1])" 1 long"#;
     for (machine, long) in [(leader, "GETEX long EX 1000"), (1 - leader, from_script)] {
-        let lines = format!("INCR n\r\nINCR n\r\nINCR n\r\n{long}");
+        // The write keeps the first answer from showing the size before all commands have started.
+        let lines = format!("INCR n\r\n{long}");
         let ask = |_| script.world.ask_unread(client_address(machine, 0), &lines);
         let connections = Vec::from_iter((0..CLIENTS).map(ask));
         script.pass(1_000_000);

@@ -582,7 +582,7 @@ fn a_bundle_has_no_more_pops_than_a_connection_may_await() {
 
 const MIB: usize = 1 << 20;
 
-/// A shard with room for 17 MiB of unread replies, so that its window begins with three requests.
+/// A shard with room for 17 MiB of unread replies.
 impl Fixture {
     fn small() -> Fixture {
         let mut fixture = Fixture::new();
@@ -626,8 +626,11 @@ fn socket_of(request: &RequestHead) -> SocketId {
 #[test]
 fn a_burst_of_pops_waits_for_room_in_its_order_and_closes_no_client() {
     let mut fixture = Fixture::small();
+    let [first] = fixture.receive(b"LPOP jobs\r\n")[..] else { panic!("one pop") };
+    fixture.answer(&first, Outcome::Done, &vec![b'+'; 4 * MIB]);
+    (0..12).for_each(|_| fixture.read_all(&[]));
     let (mut requests, mut served) = (fixture.burst(2..32, b"LPOP jobs\r\n"), Vec::new());
-    assert_eq!(requests.len(), 3);
+    assert_eq!(requests.len(), 5);
     for _turn in 0..200 {
         for request in &requests {
             fixture.answer(request, Outcome::Done, &vec![b'+'; 4 * MIB]);
@@ -642,20 +645,8 @@ fn a_burst_of_pops_waits_for_room_in_its_order_and_closes_no_client() {
 }
 
 #[test]
-fn short_replies_widen_the_window_and_so_does_a_group_that_is_silent() {
-    let mut fixture = Fixture::small();
-    let mut requests = fixture.burst(2..47, b"GET k\r\n");
-    for count in [3, 6, 12, 24] {
-        assert_eq!(requests.len(), count);
-        requests.iter().for_each(|request| fixture.answer(request, Outcome::Done, b"+v\r\n"));
-        fixture.read_all(&[]);
-        requests = fixture.plan();
-    }
-    let mut fixture = Fixture::small();
-    assert_eq!(fixture.burst(2..47, b"GET k\r\n").len(), 3);
-    fixture.read_all(&[]);
-    fixture.pass_second(&[]);
-    assert_eq!(fixture.plan().len(), 3);
+fn no_request_waits_for_room_while_no_reply_is_long() {
+    assert_eq!(Fixture::small().burst(2..202, b"GET k\r\n").len(), 200);
 }
 
 #[test]

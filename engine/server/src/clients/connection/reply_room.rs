@@ -2,15 +2,12 @@
 //!
 //! The size of a reply is unknown until its command has run, and a popped value cannot be asked for again. So
 //! such a request *reserves* room before it goes to its group, and its connection waits in a queue if there
-//! is none. Two limits make the room:
+//! is none. The unread replies, and one answer of the longest recent size for each reservation, must fit the
+//! shard's limit.
 //!
-//! - The unread replies, and one answer of the longest recent size for each reservation, fit the shard's
-//!   limit.
-//! - A *window* follows the number of requests that the clients have had under way. It keeps a sudden burst,
-//!   whose sizes no answer has shown yet, from going out all at once.
-//!
-//! The answers can still be longer than expected. The shard is then *full*, and the node's groups
-//! [pause](node::directory::ReplyBacklog) until its clients have read.
+//! The answers can be longer than expected, as in a first burst. The shard is then *full*, and the node's
+//! groups [pause](node::directory::ReplyBacklog) until its clients have read. That holds up all commands, and
+//! the queue only those with long replies.
 //!
 //! Slow readers are closed if they keep the queue or the groups waiting. Other clients are closed only as a
 //! last resort.
@@ -23,7 +20,6 @@ use raft::Time;
 use redis::table::{ReplyClass, find, has_short_reply};
 use runtime::SocketId;
 
-use super::limits::SHARD_REQUESTS_MAX;
 use super::replies::ReplyQueue;
 use super::{Connection, Usage};
 use crate::clients::Clients;
@@ -37,28 +33,14 @@ const STRICT_FOR: Duration = Duration::from_secs(2);
 /// The longest pause of the groups. Clients that have not made room by then count as slow readers.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Whether a command needs a reservation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Demand {
-    /// A group may answer it with values.
-    Long,
-    /// Its reply is always short.
-    Short,
-    /// It is about the connection or the node, like PING and SCRIPT KILL.
-    Local,
-}
-
-impl Demand {
-    pub(crate) fn of(words: &[&[u8]]) -> Demand {
-        let Some(row) = words.first().and_then(|name| find(name)) else { return Demand::Local };
-        match ReplyClass::of_row(row, words) {
-            ReplyClass::Short => Demand::Short,
-            ReplyClass::Read if has_short_reply(row, words) => Demand::Short,
-            ReplyClass::Read => Demand::Long,
-            ReplyClass::Other if row.work.is_some() && row.subcommands.is_empty() => Demand::Long,
-            ReplyClass::Other if row.name == "exec" => Demand::Long,
-            ReplyClass::Other => Demand::Local,
-        }
+/// Whether a group may answer a command with values. Commands about the connection or the node, like PING and
+/// SCRIPT KILL, go to no group.
+pub(crate) fn needs_room(words: &[&[u8]]) -> bool {
+    let Some(row) = words.first().and_then(|name| find(name)) else { return false };
+    match ReplyClass::of_row(row, words) {
+        ReplyClass::Short => false,
+        ReplyClass::Read => !has_short_reply(row, words),
+        ReplyClass::Other => row.work.is_some() && row.subcommands.is_empty() || row.name == "exec",
     }
 }
 
@@ -116,14 +98,8 @@ pub(crate) struct ReplyRoom {
     bytes_max: usize,
     /// The size of the longest recent answer. It decays with every tick.
     longest_bytes: usize,
-    window: usize,
-    /// The unread bytes of all connections at the end of the last turn.
-    unread_bytes: usize,
-    /// The reservations that this turn may still make, and those that are made.
+    /// The reservations that this turn may still make.
     left: usize,
-    used: usize,
-    /// The most reservations since the last tick.
-    peak: usize,
     /// The connections that wait for room, oldest first. Some may have closed.
     queue: VecDeque<SocketId>,
     /// Since when the replies that are being sent exceed the limit.
@@ -134,22 +110,14 @@ pub(crate) struct ReplyRoom {
 
 impl ReplyRoom {
     pub(crate) fn new(bytes_max: usize) -> ReplyRoom {
-        let queue = VecDeque::new();
-        let mut room = ReplyRoom {
+        ReplyRoom {
             bytes_max,
             longest_bytes: 1,
-            window: 0,
-            unread_bytes: 0,
-            left: 0,
-            used: 0,
-            peak: 0,
-            queue,
+            left: bytes_max,
+            queue: VecDeque::new(),
             exceeded_since: None,
             full_since: None,
-        };
-        room.set_window(0);
-        room.measure(Usage::default());
-        room
+        }
     }
 
     /// The most unread bytes that a shard holds between two turns.
@@ -161,55 +129,21 @@ impl ReplyRoom {
         self.queue.iter().copied()
     }
 
-    /// Sets the window within its bounds. At the least it has as many requests as the ceiling holds of the
-    /// longest value.
-    fn set_window(&mut self, window: usize) {
-        let least = (self.ceiling() / redis::ELEMENT_BYTES_MAX).max(1);
-        self.window = window.min(self.fitting(0)).min(2 * SHARD_REQUESTS_MAX).max(least);
-    }
-
-    /// How many answers of the longest recent size may follow these unread bytes.
-    fn fitting(&self, unread_bytes: usize) -> usize {
-        self.bytes_max.saturating_sub(unread_bytes).div_ceil(self.longest_bytes)
+    /// How many more answers of the longest recent size fit beside the unread bytes and the reservations.
+    #[inline]
+    fn left_beside(&self, usage: Usage) -> usize {
+        let free_bytes = self.bytes_max.saturating_sub(usage.unread_bytes);
+        free_bytes.div_ceil(self.longest_bytes).saturating_sub(usage.reservations)
     }
 
     /// Notes the size of an answer that is not short.
     pub(crate) fn on_answer(&mut self, bytes: usize) {
-        if bytes > self.longest_bytes {
-            self.longest_bytes = bytes;
-            self.set_window(self.window);
-        }
+        self.longest_bytes = self.longest_bytes.max(bytes);
     }
 
-    /// Widens the window for a short request that has found it full. Only then is each command examined,
-    /// which a steady load is not to pay for.
-    pub(crate) fn widen(&mut self) {
-        self.set_window(self.window.saturating_add(1));
-        self.count_left();
-    }
-
-    /// Sets the room of the next turn. While connections wait, the window grows with every answer.
-    #[inline]
-    fn measure(&mut self, usage: Usage) {
-        self.peak = self.peak.max(self.used);
-        if !self.queue.is_empty() {
-            self.set_window(self.window.saturating_add(self.used.saturating_sub(usage.reservations)));
-        }
-        (self.used, self.unread_bytes) = (usage.reservations, usage.unread_bytes);
-        self.count_left();
-    }
-
-    #[inline]
-    fn count_left(&mut self) {
-        self.left = self.window.min(self.fitting(self.unread_bytes)).saturating_sub(self.used);
-    }
-
-    /// Forgets a part of the past. A full window doubles, so that requests which wait for a group without a
-    /// leader do not hold up the others.
+    /// Forgets a part of the past.
     pub(crate) fn tick(&mut self) {
         self.longest_bytes -= self.longest_bytes / 8;
-        let peak = std::mem::take(&mut self.peak);
-        self.set_window((2 * peak).max(self.window - self.window.div_ceil(8)));
     }
 
     /// Reserves room for a client's next `commands`, if all of them fit. A connection needs at most
@@ -258,7 +192,7 @@ impl ReplyRoom {
         let count = count.saturating_sub(usize::from(is_granted));
         let fits = count <= self.left;
         if fits {
-            (self.left, self.used) = (self.left.saturating_sub(count), self.used + count);
+            self.left -= count;
             if is_granted {
                 reservation.place = Place::Outside;
             }
@@ -283,8 +217,9 @@ impl Clients {
             self.close_for_memory(actions);
             self.review_backlog();
         }
-        self.connections.reply_room.measure(self.usage);
-        if !self.connections.reply_room.queue.is_empty() {
+        let room = &mut self.connections.reply_room;
+        room.left = room.left_beside(self.usage);
+        if !room.queue.is_empty() {
             self.grant_reply_room();
         }
     }
@@ -312,8 +247,7 @@ impl Clients {
             && let Some(socket) = self.connections.reply_room.queue.pop_front()
         {
             let Some(index) = self.connections.find(socket) else { continue };
-            let room = &mut self.connections.reply_room;
-            (room.left, room.used) = (room.left - 1, room.used + 1);
+            self.connections.reply_room.left -= 1;
             let client = &mut self.connections[index];
             client.reservation.place = Place::Granted;
             self.parsing.schedule(index, client);
@@ -341,7 +275,7 @@ impl Clients {
     /// Closes slow readers if other clients wait for their room. Half of the room is left to them.
     pub(crate) fn close_slow_readers(&mut self, actions: &mut Vec<Action>) {
         let room = &self.connections.reply_room;
-        let lacks_room = room.fitting(self.usage.unread_bytes) <= self.usage.reservations;
+        let lacks_room = room.left_beside(self.usage) == 0;
         let (bytes_max, full_since) = (room.bytes_max, room.full_since);
         if full_since.is_some() || lacks_room && !room.queue.is_empty() {
             let held =

@@ -11,7 +11,7 @@ use runtime::SocketId;
 use crate::clients::Clients;
 use crate::clients::connection::input::{Arrival, ArrivedBytes};
 use crate::clients::connection::limits;
-use crate::clients::connection::reply_room::Demand;
+use crate::clients::connection::reply_room::needs_room;
 use crate::clients::connection::{Connection, LARGE_REQUEST_BYTES, Room};
 
 /// The most words and commands that a turn makes room for before it parses.
@@ -257,16 +257,13 @@ impl Clients {
         let (client, room) = self.connections.with_reply_room(index);
         let mut numbered = (client.replies.next()..).zip(&parsed.commands[first..]);
         let place = numbered.position(|(reply, command)| {
-            let demand = match command.quoted {
-                true => Demand::of(&Vec::from_iter(
+            let may_be_long = match command.quoted {
+                true => needs_room(&Vec::from_iter(
                     parsed.quoted[command.words.clone()].iter().map(Vec::as_slice),
                 )),
-                false => Demand::of(&parsed.words[command.words.clone()]),
+                false => needs_room(&parsed.words[command.words.clone()]),
             };
-            if demand == Demand::Short {
-                room.widen();
-            }
-            demand == Demand::Long && !room.reserve(client, reply, self.reply_limits.firm_requests)
+            may_be_long && !room.reserve(client, reply, self.reply_limits.firm_requests)
         })?;
         let command = &parsed.commands[first + place];
         let start = command.end - command.bytes;
