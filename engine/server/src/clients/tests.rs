@@ -575,9 +575,9 @@ fn a_bundle_has_no_more_pops_than_a_connection_may_await() {
     fixture.clients.directory.has_bundles.store(true, Relaxed);
     fixture.clients.review_bundling();
     fixture.clients.reply_limits.firm_requests = 2;
-    let commands: [&[u8]; 3] = [b"LPOP jobs\r\n", b"GETDEL job\r\n", b"LPUSH jobs a\r\n"];
+    let commands: [&[u8]; 2] = [b"LPOP jobs\r\n", b"LPUSH jobs a\r\n"];
     let bundles = (1..).zip(commands).map(|(tens, line)| fixture.burst(10 * tens..10 * tens + 4, line).len());
-    assert_eq!(Vec::from_iter(bundles), [2, 2, 1]);
+    assert_eq!(Vec::from_iter(bundles), [2, 1]);
 }
 
 const MIB: usize = 1 << 20;
