@@ -380,7 +380,7 @@ pub fn a_weighed_transaction_holds_up_no_group(mut random: Rng, trace: Trace) {
 pub fn a_large_transaction_is_weighed_by_all_replicas(mut random: Rng, trace: Trace) {
     const OVERWRITE: &str = "EVAL \"for i=0,39 do redis.call('SET','k'..i,string.rep('x',60000)) end\" 2 a b";
     let (mut script, nodes, _) = with_cold_keys_and(&mut random, trace, |profile| profile.groups = 2);
-    // Among so many keys the cold ones cause no count, which would load them too.
+    // These small keys keep the share of unweighed keys low. A count would load the cold blocks too.
     script.until_done(0, &format!("MSET{}", String::from_iter((0..1000).map(|key| format!(" s{key} 1")))));
     script.until_done(
         0,
